@@ -8,9 +8,10 @@ use bytes::Bytes;
 
 use crate::errors::RequestError;
 use crate::wire::command::Request;
+use crate::wire::compare::CompareTarget;
 use crate::wire::range_request::{SortOrder, SortTarget};
 use crate::wire::request_op::Request as Op;
-use crate::wire::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use crate::wire::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 /// Checks a request of the log; a transaction may have so many operations, those inside it included.
 ///
@@ -28,7 +29,7 @@ pub fn request(request: &Request, txn_ops_max: usize) -> Result<(), RequestError
     }
 }
 
-/// Checks what only a transaction that isn't in the log yet may be refused for: older logs may have such.
+/// Checks what only a transaction that isn't in the log may be refused for: older logs may have such.
 ///
 /// # Errors
 /// [`RequestError::TooManyOps`].
@@ -38,18 +39,42 @@ pub fn nesting(txn: &TxnRequest, txn_ops_max: usize) -> Result<(), RequestError>
     const DEPTH_MAX: usize = 48;
     /// Each transaction within may have as many conditions as are left, as in etcd; and each may read a value on every member.
     const CONDITIONS_AN_OP: usize = 8;
-    let (depth, conditions) = measure(txn);
-    let is_within = depth <= DEPTH_MAX && conditions <= txn_ops_max.saturating_mul(CONDITIONS_AN_OP);
+    /// Likewise operations, of which each may walk all keys: four levels of twenty are 160,000. With the usual 128, no two levels are beyond this.
+    const OPS_AN_OP: usize = 129;
+    /// Each of these reads all values of a range, while nothing else is applied.
+    const SCANS_MAX: usize = 16;
+    let mut size = Size::default();
+    size.add(txn, 0);
+    let is_within = size.depth <= DEPTH_MAX
+        && size.conditions <= txn_ops_max.saturating_mul(CONDITIONS_AN_OP)
+        && size.ops <= txn_ops_max.saturating_mul(OPS_AN_OP)
+        && size.scans <= SCANS_MAX;
     if is_within { Ok(()) } else { Err(RequestError::TooManyOps) }
 }
 
-/// How many levels of transactions are in one, and how many conditions in all.
-fn measure(txn: &TxnRequest) -> (usize, usize) {
-    let inner = txn.success.iter().chain(&txn.failure).filter_map(|op| match &op.request {
-        Some(Op::RequestTxn(inner)) => Some(measure(inner)),
-        _ => None,
-    });
-    inner.fold((0, txn.compare.len()), |(deepest, all), (depth, conditions)| (deepest.max(depth + 1), all + conditions))
+/// Of a transaction with all that are in it, in both branches.
+#[derive(Default)]
+struct Size {
+    depth: usize,
+    ops: usize,
+    conditions: usize,
+    /// Conditions on the values of a range.
+    scans: usize,
+}
+
+impl Size {
+    fn add(&mut self, txn: &TxnRequest, depth: usize) {
+        let is_scan = |one: &&Compare| one.target == CompareTarget::Value as i32 && !one.range_end.is_empty();
+        self.depth = self.depth.max(depth);
+        self.conditions += txn.compare.len();
+        self.scans += txn.compare.iter().filter(is_scan).count();
+        for op in txn.success.iter().chain(&txn.failure) {
+            self.ops += 1;
+            if let Some(Op::RequestTxn(inner)) = &op.request {
+                self.add(inner, depth + 1);
+            }
+        }
+    }
 }
 
 /// Checks a read.

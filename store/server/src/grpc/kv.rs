@@ -118,8 +118,9 @@ impl Service {
     /// Answers a transaction that only reads: not by the log, and within the bounds of large answers.
     async fn read_txn(&self, mut caller: Caller, request: TxnRequest) -> Reply<TxnResponse> {
         let is_serializable = Reading::is_serializable(&request);
+        let is_bounded = check::nesting(&request, self.config.max_txn_ops);
         let command = Command::Txn(request);
-        check::request(&command, self.config.max_txn_ops).map_err(status)?;
+        check::request(&command, self.config.max_txn_ops).and(is_bounded).map_err(status)?;
         let (begun, mut phases) = (Instant::now(), Phases::default());
         if !is_serializable {
             caller = self.linearize(caller).await.map_err(status)?;

@@ -39,6 +39,23 @@ async fn no_transaction_is_committed_that_is_too_deep_to_be_read_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_does_not_walk_the_store_thousands_of_times() {
+    let cluster = Cluster::started(1).await;
+    let mut client = cluster.client(0).await;
+    let branches = |count, inner: TxnOp| Txn::new().and_then(vec![inner.clone(); count]).or_else(vec![inner; count]);
+    let deletion = || TxnOp::delete("k", None);
+    let scans = |count| Txn::new().when(vec![Compare::value("k", CompareOp::NotEqual, "v").with_prefix(); count]);
+    let within = |count, txn| Txn::new().and_then(vec![TxnOp::txn(txn); count]);
+    for txn in [branches(64, TxnOp::txn(branches(64, deletion()))), scans(16)] {
+        client.txn(txn).await.expect("taken");
+    }
+    for txn in [within(30, within(30, branches(10, deletion()))), scans(17), scans(17).and_then([deletion()])] {
+        let refusal = client.txn(txn).await.expect_err("too much");
+        assert!(refusal.to_string().contains("too many operations"), "{refusal}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_survive_a_restart_of_everything() {
     let mut cluster = Cluster::started(1).await;
     let mut client = cluster.client(0).await;
