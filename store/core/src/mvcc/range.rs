@@ -117,7 +117,7 @@ impl Search {
             && !self.is_by_value()
         {
             self.sort();
-            self.found.truncate(limit + 1);
+            self.truncate(limit + 1);
         }
         // The next key there can be.
         self.from = keys.next().and(last).map(|last| [last, &[0]].concat().into());
@@ -170,6 +170,12 @@ impl Search {
         self.request.sort_target == SortTarget::Value as i32
     }
 
+    /// Bytes of the keys that were found.
+    #[must_use]
+    pub fn key_bytes(&self) -> usize {
+        self.found.iter().map(|(key, _)| key.len()).sum()
+    }
+
     /// Bytes of the keys and values that were found.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -191,8 +197,18 @@ impl Search {
     pub(super) fn picked(mut self) -> (i64, bool, Vec<Found>) {
         let cut = self.cut();
         self.sort();
-        self.found.truncate(cut.unwrap_or(usize::MAX));
+        cut.into_iter().for_each(|limit| self.truncate(limit));
         (self.count, cut.is_some(), self.found)
+    }
+
+    /// Keys share their memory, and only those count that are answered: a few mustn't keep that of many.
+    fn truncate(&mut self, keys: usize) {
+        let all = self.key_bytes();
+        self.found.truncate(keys);
+        if all > 2 * self.key_bytes() {
+            self.found.iter_mut().for_each(|(key, _)| *key = Bytes::copy_from_slice(key));
+            self.found.shrink_to_fit();
+        }
     }
 
     fn sort(&mut self) {

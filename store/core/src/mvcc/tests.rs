@@ -109,6 +109,16 @@ fn limits_leave_the_count_alone() {
 }
 
 #[test]
+fn an_answer_keeps_no_long_key_that_was_left_out() {
+    let mut store = Store::new();
+    for key in ["a".to_owned(), "b".repeat(1 << 20)] {
+        store.run(put(&key, "")).expect("a put");
+    }
+    let key = store.range(&RangeRequest { limit: 1, ..everything(0) }).expect("a read").kvs.remove(0).key;
+    assert!(key.try_into_mut().is_ok_and(|alone| alone.capacity() < 1000));
+}
+
+#[test]
 fn a_search_says_beforehand_how_many_keys_it_will_hold() {
     let mut store = Store::new();
     for key in 0..100 {

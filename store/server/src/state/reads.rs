@@ -176,7 +176,7 @@ impl State {
         searches: impl Fn(&mut T) -> &mut [Search],
         mut admit: impl FnMut(usize) -> Result<(), RequestError>,
     ) -> Result<Found<'_, T>, RequestError> {
-        loop {
+        'anew: loop {
             let mut found = {
                 let current = self.current.read();
                 let mut read = begin(&current.machine, &current.disk)?;
@@ -185,10 +185,16 @@ impl State {
                 Found { read, disk: current.disk.clone(), newest, _pins: pins }
             };
             admit(searches(&mut found.read).iter().map(Search::will_hold).sum())?;
-            let disk = found.disk.clone();
-            if searches(&mut found.read).iter_mut().all(|search| self.find_keys(search, &disk)) {
-                return Ok(found);
+            let mut held = 0;
+            for search in searches(&mut found.read) {
+                // Each of a transaction's may copy all keys.
+                admit(held)?;
+                if !self.find_keys(search, &found.disk) {
+                    continue 'anew;
+                }
+                held = search.key_bytes();
             }
+            return Ok(found);
         }
     }
 
