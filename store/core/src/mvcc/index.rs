@@ -360,6 +360,8 @@ impl Index {
     ) -> impl Iterator<Item = (&[u8], &Version)> + use<'_> {
         let ((first, start), (last, stop)) = self.bounds(key, end);
         let blocks = first..self.blocks.len().min(last.saturating_add(1));
+        // What was deleted stays until it is compacted, and may be asked for thousands of times meanwhile.
+        let blocks = blocks.filter(move |number| self.alive[*number] > 0 || self.newest[*number] > revision);
         let entries = blocks.flat_map(move |number| {
             let block = &self.blocks[number];
             let to = if number == last { stop } else { block.keys.len() };
