@@ -13,6 +13,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use super::{Access, Asker, Auth};
 use crate::errors::RequestError;
 use crate::mvcc::Mvcc;
@@ -27,6 +29,8 @@ struct Walk<'a> {
     auth: &'a Auth,
     mvcc: &'a Mvcc,
     asker: &'a Asker,
+    /// Those that were looked at, for the one access that a walk asks of leases: each put may name the same. A refusal ends the walk.
+    leases: BTreeSet<i64>,
 }
 
 impl Auth {
@@ -38,7 +42,7 @@ impl Auth {
         if !self.is_enabled() || *asker == Asker::Member {
             return Ok(());
         }
-        let walk = Walk { auth: self, mvcc, asker };
+        let mut walk = Walk::new(self, mvcc, asker);
         match request {
             Request::Put(put) => walk.put(put),
             Request::DeleteRange(delete) => walk.delete(delete),
@@ -68,7 +72,7 @@ impl Auth {
     /// Why not.
     pub fn lease(&self, mvcc: &Mvcc, asker: &Asker, id: i64, access: Access) -> Result<(), RequestError> {
         self.named(asker)?;
-        Walk { auth: self, mvcc, asker }.lease(id, access)
+        Walk::new(self, mvcc, asker).lease(id, access)
     }
 
     /// Whether the asker may know of all leases: as of their keys.
@@ -77,17 +81,21 @@ impl Auth {
     /// Why not.
     pub fn leases(&self, mvcc: &Mvcc, asker: &Asker) -> Result<(), RequestError> {
         self.named(asker)?;
-        let walk = Walk { auth: self, mvcc, asker };
+        let mut walk = Walk::new(self, mvcc, asker);
         mvcc.leases().try_for_each(|id| walk.lease(id, Access::Read))
     }
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn new(auth: &'a Auth, mvcc: &'a Mvcc, asker: &'a Asker) -> Self {
+        Self { auth, mvcc, asker, leases: BTreeSet::new() }
+    }
+
     fn keys(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), RequestError> {
         self.auth.keys(self.asker, access, key, range_end)
     }
 
-    fn put(&self, put: &PutRequest) -> Result<(), RequestError> {
+    fn put(&mut self, put: &PutRequest) -> Result<(), RequestError> {
         self.keys(Access::Write, &put.key, b"")?;
         self.lease(put.lease, Access::Write)?;
         if put.prev_kv { self.keys(Access::Read, &put.key, b"") } else { Ok(()) }
@@ -99,14 +107,14 @@ impl Walk<'_> {
     }
 
     /// How deep transactions nest is bounded by the decoder, at a hundred messages in one another.
-    fn txn(&self, txn: &TxnRequest) -> Result<(), RequestError> {
+    fn txn(&mut self, txn: &TxnRequest) -> Result<(), RequestError> {
         // A transaction of nothing does nothing, but not for everybody.
         self.auth.named(self.asker)?;
         txn.compare.iter().try_for_each(|compare| self.keys(Access::Read, &compare.key, &compare.range_end))?;
         txn.success.iter().chain(&txn.failure).try_for_each(|op| self.op(op))
     }
 
-    fn op(&self, op: &RequestOp) -> Result<(), RequestError> {
+    fn op(&mut self, op: &RequestOp) -> Result<(), RequestError> {
         match &op.request {
             Some(Op::RequestRange(range)) => self.keys(Access::Read, &range.key, &range.range_end),
             Some(Op::RequestPut(put)) => self.put(put),
@@ -117,8 +125,8 @@ impl Walk<'_> {
     }
 
     /// P3. A lease that doesn't exist has no keys.
-    fn lease(&self, id: i64, access: Access) -> Result<(), RequestError> {
-        if self.auth.admin(self.asker).is_ok() {
+    fn lease(&mut self, id: i64, access: Access) -> Result<(), RequestError> {
+        if self.auth.admin(self.asker).is_ok() || !self.leases.insert(id) {
             return Ok(());
         }
         let keys = || self.mvcc.lease_keys(id);
