@@ -195,15 +195,8 @@ impl Lessor {
     /// The same after so many grants, which mustn't outrun expiry.
     #[must_use]
     pub fn expired_beside(&self, now_ms: u64, grants: usize) -> Vec<i64> {
-        let most = AT_ONCE_MAX.saturating_add(grants);
         let due = self.leases.iter().filter(|(_, held)| held.deadline <= now_ms && !held.ending);
-        let mut due: Vec<_> = due.map(|(id, held)| (held.deadline, *id)).collect();
-        // Those that have waited longest, or a lock with a high number would outlast every flood of lower ones.
-        if due.len() > most {
-            due.select_nth_unstable(most);
-            due.truncate(most);
-        }
-        due.into_iter().map(|(_, id)| id).collect()
+        longest_due(due.map(|(id, held)| (held.deadline, *id)), AT_ONCE_MAX.saturating_add(grants)).collect()
     }
 
     /// The end of these was proposed.
@@ -232,7 +225,8 @@ impl Lessor {
             is_long && held.checkpoint_at <= now_ms && held.deadline > now_ms
         });
         let seconds = |held: &Held| i64::try_from((held.deadline - now_ms).div_ceil(1000)).unwrap_or(i64::MAX);
-        due.map(|(id, held)| (*id, seconds(held).min(held.ttl))).take(AT_ONCE_MAX).collect()
+        longest_due(due.map(|(id, held)| (held.checkpoint_at, (*id, seconds(held).min(held.ttl)))), AT_ONCE_MAX)
+            .collect()
     }
 
     /// These checkpoints were proposed.
@@ -244,6 +238,16 @@ impl Lessor {
             }
         }
     }
+}
+
+/// Of what is due since some time, so many that have waited longest. By their numbers, a high one would wait behind every flood of lower ones.
+fn longest_due<T: Ord>(due: impl Iterator<Item = (u64, T)>, most: usize) -> impl Iterator<Item = T> {
+    let mut due = Vec::from_iter(due);
+    if due.len() > most {
+        due.select_nth_unstable(most);
+        due.truncate(most);
+    }
+    due.into_iter().map(|(_, one)| one)
 }
 
 #[cfg(test)]
@@ -384,5 +388,13 @@ mod tests {
         let last = 2 * AT_ONCE_MAX as i64;
         let many: Vec<(i64, i64, i64)> = (0..=last).map(|id| (id, if id == last { 10 } else { 100 }, 0)).collect();
         assert!(leading(MINUTE, &many).expired(100_000).contains(&last));
+    }
+
+    #[test]
+    fn of_too_many_each_gets_its_checkpoint() {
+        let last = AT_ONCE_MAX as i64;
+        let mut lessor = leading(MINUTE, &Vec::from_iter((0..=last).map(|id| (id, 3600, 0))));
+        lessor.proposed(MINUTE, &lessor.checkpoints(MINUTE));
+        assert!(lessor.checkpoints(2 * MINUTE).iter().any(|(id, _)| *id == last));
     }
 }
