@@ -18,6 +18,9 @@ const RETRY_TICKS: u64 = 5;
 /// Peers' requests that wait for a round; a peer has one on its way at a time.
 const FROM_PEERS_MAX: usize = 256;
 
+/// Rounds that wait for the state. If they are more it may hang, and those who have given up are looked for.
+const CONFIRMED_USUAL: usize = 64;
+
 /// Reads on their way: all that wait share one round, on a leader with the readers of its peers.
 #[derive(Debug, Clone)]
 pub struct Reads<R> {
@@ -56,8 +59,12 @@ impl<R> Reads<R> {
 
     /// Asks for an index for those who wait and are still `wanted`, if none is asked for already. A leader has one round at a
     /// time: its peers answer it once for all members' readers.
-    pub fn ask(&mut self, tick: u64, replica: &mut Replica, wanted: impl FnMut(&R) -> bool) {
-        self.waiting.retain(wanted);
+    pub fn ask(&mut self, tick: u64, replica: &mut Replica, mut wanted: impl FnMut(&R) -> bool) {
+        self.waiting.retain(&mut wanted);
+        if self.confirmed.len() > CONFIRMED_USUAL {
+            self.confirmed.iter_mut().for_each(|(_, readers)| readers.retain(&mut wanted));
+            self.confirmed.retain(|(_, readers)| !readers.is_empty());
+        }
         if replica.is_leader() && replica.confirms_reads() {
             return;
         }

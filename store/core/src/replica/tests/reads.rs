@@ -37,6 +37,20 @@ fn a_reader_that_comes_meanwhile_is_next() {
     assert!(!reads.is_due(cluster.replica(2)));
 }
 
+#[test]
+fn readers_who_have_given_up_are_not_kept_for_a_state_that_hangs() {
+    let (mut cluster, mut reads) = (Cluster::elected(3), Reads::default());
+    for reader in 0..1000 {
+        reads.wait(reader);
+        reads.ask(0, cluster.replica(2), |other| [0, reader].contains(other));
+        cluster.settle();
+        let request_ctx = cluster.members[1].answered.last().expect("an index").clone();
+        reads.confirm(&[ReadState { index: 1, request_ctx }]);
+    }
+    let ready = reads.ready(1);
+    assert!(ready.len() < 100 && ready.contains(&0) && ready.contains(&999), "{ready:?}");
+}
+
 /// A new leader drops the reads that come before it has committed an entry of its term; whoever asks as soon as he
 /// knows of one is answered without waiting for any tick.
 #[test]
