@@ -15,6 +15,10 @@ use bytes::Bytes;
 
 use super::Audience;
 
+/// Ranges that are found for what is published at once. Beyond, all streams are woken: many changes in many ranges that overlap would hold up
+/// who publishes for minutes.
+const FOUND_MAX: usize = 1 << 16;
+
 /// Revisions that had nothing for a stream's watchers: `after + 1..=to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quiet {
@@ -113,9 +117,14 @@ impl<B: Clone> Bells<B> {
 
     /// Takes revision and key of each change up to `to`, in order; returns the bells to ring.
     pub fn publish<'a>(&mut self, changes: impl IntoIterator<Item = (i64, &'a Bytes)>, to: i64) -> Vec<B> {
-        let (mut bells, mut ranges) = (Vec::new(), BTreeSet::new());
+        let (mut bells, mut ranges, mut found) = (Vec::new(), BTreeSet::new(), 0);
         for (revision, key) in changes {
+            if found > FOUND_MAX {
+                bells.extend(self.streams.values_mut().filter_map(|stream| stream.concern(revision)));
+                break;
+            }
             self.audience.of(key, |numbers| {
+                found += 1;
                 // Thousands may watch one range, and only its first change is news for them.
                 if ranges.insert(numbers.as_ptr()) {
                     bells.extend(numbers.iter().filter_map(|number| self.streams.get_mut(number)?.concern(revision)));
@@ -162,6 +171,16 @@ mod tests {
         bells.close(pods);
         bells.unwatch(nodes, &"node".into(), &KEY_ALONE);
         assert!(bells.publish([(6, &Bytes::from("pod")), (6, &Bytes::from("node"))], 6).is_empty());
+    }
+
+    #[test]
+    fn many_changes_in_many_ranges_wake_everybody_rather_than_be_looked_up() {
+        let (mut bells, key) = (Bells::new(1), Bytes::from("b"));
+        let [wide, aside] = ["wide", "aside"].map(|name| bells.open(name));
+        (0..1000).for_each(|end| _ = bells.watch(wide, &"a".into(), &format!("c{end}").into()));
+        bells.watch(aside, &"z".into(), &KEY_ALONE);
+        assert_eq!(bells.publish([(2, &key)].into_iter().chain([(3, &key); 100]), 3), ["wide", "aside"]);
+        assert_eq!([wide, aside].map(|stream| bells.ask(stream).to), [1, 2]);
     }
 
     #[derive(Debug, Clone, Copy)]
