@@ -19,7 +19,7 @@ mod whole;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::resources;
+use api::resources::{self, Resource};
 use api::schema::type_named;
 use serde_json::{Map, Value, json};
 
@@ -33,18 +33,22 @@ pub use merged::part;
 pub(crate) use schemas::Dialect;
 pub use whole::Whole;
 
-/// Bumped when the documents change though the table doesn't.
-const REVISION: &str = "15";
+/// Bumped when the documents change: clients keep one of a known hash for a year. Of the built-in ones a test reminds.
+const REVISION: &str = "16";
 
 /// The hash in a document's URL and ETag: it changes when the program's documents may have, and with the custom resources in it.
 pub fn hash(document: &str, customs: &[Arc<Version>]) -> String {
-    let digest = |version: &Arc<Version>| {
-        // Names, scope and subresources make its paths.
-        let all = || format!("{:?}{:?}{}", version.resource, version.subresources, version.schema_text());
-        version.digest.get_or_init(|| fnv(all().bytes())).to_be_bytes()
-    };
+    let digest = |version: &Arc<Version>| version.digest.get_or_init(|| fnv(described(version).bytes())).to_be_bytes();
     let own = [env!("CARGO_PKG_VERSION"), REVISION, document].join("\0");
     format!("{:016X}", fnv(own.bytes().chain(customs.iter().flat_map(digest))))
+}
+
+/// All of a version that its documents depend on. Not its columns, which may have a megabyte and are the stored version's too.
+fn described(version: &Version) -> String {
+    let Resource { group, version: number, name, kind, namespaced, custom, .. } = version.resource;
+    let more = custom.as_ref().map(|custom| (custom.list_kind, &custom.selectable));
+    let subresources = Vec::from_iter(version.subresources.iter().map(|one| one.subresource));
+    format!("{:?}{}", (group, number, name, kind, namespaced, more, subresources), version.schema_text())
 }
 
 /// The [`hash`] of a group version's document.

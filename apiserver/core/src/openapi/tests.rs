@@ -76,3 +76,17 @@ fn fields_say_what_they_mean() {
         assert!(spec["properties"]["affinity"]["description"].as_str().is_some_and(|text| text.contains("scheduling")));
     }
 }
+
+#[test]
+fn the_revision_is_bumped_when_the_documents_change() {
+    let config = RuntimeConfig::default();
+    let mut all = v2(&config, &[], &[]).to_string();
+    for (group, versions) in discovery::groups(Offer::built_in(&config)) {
+        all.extend(versions.iter().filter_map(|version| Some(v3(&config, group, version, &[])?.to_string())));
+    }
+    assert_eq!(
+        (REVISION, format!("{:X}", fnv(all.bytes()))),
+        ("16", "4C1228AF44FE604".to_owned()),
+        "change both, or neither"
+    );
+}
