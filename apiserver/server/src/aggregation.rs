@@ -64,6 +64,8 @@ type Listed = BTreeMap<String, Vec<&'static Resource>>;
 /// What another server says in OpenAPI v2 of a group version.
 struct Document {
     part: Arc<Value>,
+    /// The APIService that led to it.
+    service: Arc<Value>,
     etag: Option<HeaderValue>,
     seen: Instant,
 }
@@ -299,7 +301,7 @@ async fn keep_looking(app: Arc<App>, service: Arc<Value>) {
 }
 
 /// Notes what another server has, and its types.
-async fn note(app: &App, service: &Value, group: &str, version: &str, found: Vec<&'static Resource>) {
+async fn note(app: &App, service: &Arc<Value>, group: &str, version: &str, found: Vec<&'static Resource>) {
     app.aggregation.listed.lock().insert(format!("{group}/{version}"), found);
     if let Err(why) = describe(app, service, group, version).await {
         tracing::debug!(why, name = meta::name(service), "asking for an API's types");
@@ -328,9 +330,9 @@ fn aggregator() -> HeaderMap {
 }
 
 /// Asks another server for its types, unless it was asked lately; what it said last stays if it says nothing.
-async fn describe(app: &App, service: &Value, group: &str, version: &str) -> Result<(), String> {
+async fn describe(app: &App, service: &Arc<Value>, group: &str, version: &str) -> Result<(), String> {
     let name = format!("{group}/{version}");
-    let etag = match app.aggregation.documents.lock().get(&name) {
+    let etag = match app.aggregation.documents.lock().get(&name).filter(|last| is_same(&last.service, service)) {
         Some(document) if document.seen.elapsed() < DOCUMENT_EVERY => return Ok(()),
         document => document.and_then(|document| document.etag.clone()),
     };
@@ -341,16 +343,16 @@ async fn describe(app: &App, service: &Value, group: &str, version: &str) -> Res
     let asked = outgoing::ask_whole(&to, Method::GET, "/openapi/v2", headers, Default::default(), ANSWER_BYTES_MAX);
     let answer =
         tokio::time::timeout(ANSWER_MAX, asked).await.map_err(|_| format!("no answer within {ANSWER_MAX:?}"))??;
-    let mut documents = app.aggregation.documents.lock();
+    let documents = &app.aggregation.documents;
     match answer.status() {
         StatusCode::OK => {
             let whole: Value = api::raw::read(answer.body()).map_err(|error| error.to_string())?;
             let (part, etag) =
                 (openapi::part(&whole, group, version).into(), answer.headers().get(header::ETAG).cloned());
-            documents.insert(name, Document { part, etag, seen: Instant::now() });
+            documents.lock().insert(name, Document { part, service: service.clone(), etag, seen: Instant::now() });
         }
         StatusCode::NOT_MODIFIED => {
-            documents.entry(name).and_modify(|document| document.seen = Instant::now());
+            documents.lock().entry(name).and_modify(|document| document.seen = Instant::now());
         }
         code => return Err(format!("bad status: {code}")),
     }

@@ -74,6 +74,20 @@ fn what_another_server_says_of_its_types_is_told_as_part_of_all() {
     until("and go with it", gone);
 }
 
+#[test]
+fn an_api_that_is_pointed_to_another_server_has_that_ones_types() {
+    let cluster = beside_the_sea();
+    let says = |text: &str| call(&cluster, Method::GET, "/openapi/v2", &[], b"").1.to_string().contains(text);
+    until("its types are known", || says("It floats."));
+    let successor = outside::serve(cluster.dir.path(), |asked, body| {
+        serde_json::from_str(&harbour(asked, body).to_string().replace("floats", "sails")).expect("JSON")
+    });
+    let patch = json!({"spec": {"service": {"port": successor.port()}}}).to_string();
+    let (path, merge) = ("/apis/apiregistration.k8s.io/v1/apiservices/v1.sea.example", "application/merge-patch+json");
+    assert_eq!(call(&cluster, Method::PATCH, path, &[("content-type", merge)], patch.as_bytes()).0, 200);
+    until("they are its successor's", || says("It sails."));
+}
+
 /// Each server has Kubernetes' common types, of its own release, and names its own groups in some.
 #[test]
 fn types_that_servers_share_are_defined_once_for_each_meaning() {
