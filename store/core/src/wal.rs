@@ -111,8 +111,16 @@ pub struct Wal<S> {
     /// Last entry of the open segment, and its term.
     last: (u64, u64),
     hard_state: HardState,
-    /// Closed segments, oldest first, with their last entry.
-    closed: Vec<(u64, u64)>,
+    /// Oldest first.
+    closed: Vec<Closed>,
+}
+
+/// A segment that isn't appended to any more.
+struct Closed {
+    number: u64,
+    /// The index of its last entry.
+    last: u64,
+    bytes: u64,
 }
 
 fn pair(a: u64, b: u64) -> [u8; 16] {
@@ -144,13 +152,14 @@ impl<S: Segments> Wal<S> {
         let numbers = segments.numbers()?;
         let mut log: Option<Log> = None;
         let mut hard_state = HardState::default();
-        let mut ends = Vec::new();
+        // A crash may leave a segment before its first record is in it: that ends where the one before it does.
+        let (mut closed, mut last) = (Vec::new(), (applied, applied_term));
         for (at, number) in numbers.iter().enumerate() {
             let newest = at + 1 == numbers.len();
-            // A crash may leave a segment before its first record is in it.
-            let mut last = ends.last().copied().unwrap_or((applied, applied_term));
+            let mut bytes = 0;
             for (kind, payload) in read_segment(&mut segments, *number, newest)? {
                 let damaged = |why| segments.damaged(Damage { segment: *number, offset: 0, why });
+                bytes += payload.len() as u64;
                 match kind {
                     KIND_START => {
                         let (before, term) = unpair(&payload).ok_or_else(|| damaged("a start record is short"))?;
@@ -180,7 +189,7 @@ impl<S: Segments> Wal<S> {
                     _ => return Err(damaged("an unknown kind of record")),
                 }
             }
-            ends.push(last);
+            closed.push(Closed { number: *number, last: last.0, bytes });
         }
         // A snapshot was installed and the log not yet begun anew behind it: what the log holds has been replaced.
         let behind = log.as_ref().is_none_or(|log| raft::Storage::term(log, applied).ok() != Some(applied_term));
@@ -197,9 +206,9 @@ impl<S: Segments> Wal<S> {
         hard_state.commit = hard_state.commit.max(applied);
         hard_state.term = hard_state.term.max(applied_term);
         log.set_hard_state(&hard_state);
-        let last =
-            if behind { (applied, applied_term) } else { ends.last().copied().unwrap_or((applied, applied_term)) };
-        let closed = if behind { Vec::new() } else { numbers.iter().copied().zip(ends.iter().map(|e| e.0)).collect() };
+        if behind {
+            (closed, last) = (Vec::new(), (applied, applied_term));
+        }
         let number = numbers.last().map_or(1, |number| number + 1);
         segments.create(number)?;
         let mut wal = Self {
@@ -285,7 +294,7 @@ impl<S: Segments> Wal<S> {
     fn rotate(&mut self) -> Result<Vec<Placed>, S::Error> {
         // What was pushed belongs to the segment that is being closed.
         let placed = self.write_frame()?;
-        self.closed.push((self.number, self.last.0));
+        self.closed.push(Closed { number: self.number, last: self.last.0, bytes: self.written });
         self.number += 1;
         self.segments.create(self.number)?;
         self.begin()?;
@@ -303,7 +312,7 @@ impl<S: Segments> Wal<S> {
         self.last = (index, term);
         self.hard_state = hard_state.clone();
         self.rotate()?;
-        for (number, _) in std::mem::take(&mut self.closed) {
+        for Closed { number, .. } in std::mem::take(&mut self.closed) {
             self.segments.remove(number)?;
         }
         Ok(())
@@ -314,11 +323,27 @@ impl<S: Segments> Wal<S> {
     /// # Errors
     /// If the disk refuses.
     pub fn release(&mut self, applied: u64) -> Result<(), S::Error> {
-        while self.closed.first().is_some_and(|(_, last)| *last <= applied) {
-            let (number, _) = self.closed.remove(0);
-            self.segments.remove(number)?;
+        while self.closed.first().is_some_and(|oldest| oldest.last <= applied) {
+            self.segments.remove(self.closed.remove(0).number)?;
         }
         Ok(())
+    }
+
+    /// Deletes segments that are more than twice as large as new ones would be, as far as they are durably applied; the open one is closed
+    /// for that. They were begun for a larger store, and what peers may need of them isn't worth their space. Returns whether there were
+    /// any, deleted or not.
+    ///
+    /// # Errors
+    /// If the disk refuses.
+    pub fn shed(&mut self, applied: u64) -> Result<bool, S::Error> {
+        let bytes_max = 2 * self.segment_bytes;
+        // Else the next flush closes it, and tells where the entries are.
+        if self.written > bytes_max && self.buffered.is_empty() {
+            self.rotate()?;
+        }
+        let Some(newest) = self.closed.iter().rfind(|closed| closed.bytes > bytes_max) else { return Ok(false) };
+        self.release(newest.last.min(applied))?;
+        Ok(true)
     }
 
     /// The segments.

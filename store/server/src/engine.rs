@@ -118,6 +118,8 @@ pub(crate) enum Input {
     Flushed {
         index: u64,
     },
+    /// The log has let go of a large segment, or will after the next flush.
+    Shedding,
     Leases {
         granted: Vec<(i64, i64)>,
         ended: Vec<i64>,

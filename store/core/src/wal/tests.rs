@@ -307,6 +307,26 @@ fn applied_segments_are_released_and_the_rest_still_joins() {
 }
 
 #[test]
+fn a_segment_that_was_begun_for_a_larger_store_goes_once_it_is_applied() {
+    let disk = Memory::default();
+    let (mut wal, _) = open(&disk).expect("opened");
+    wal.push(&[Entry { data: vec![0; 2000].into(), ..entry(1, 1) }, entry(2, 1)], None);
+    wal.flush(true).expect("written");
+    assert_eq!((wal.shed(2), disk.clone().numbers()), (Ok(false), Ok(vec![1])));
+    wal.set_segment_bytes(900);
+    assert_eq!((wal.shed(1), disk.clone().numbers()), (Ok(true), Ok(vec![1, 2])));
+    wal.push(&[entry(3, 1)], None);
+    wal.flush(true).expect("written");
+    drop(wal);
+    let (mut wal, _) = open(&disk).expect("opened");
+    wal.set_segment_bytes(900);
+    assert_eq!((wal.shed(3), disk.clone().numbers()), (Ok(true), Ok(vec![2, 3])), "also one of an earlier run");
+    assert_eq!(wal.shed(3), Ok(false));
+    drop(wal);
+    assert_eq!(indexes(&open_at(&disk, (2, 1)).expect("opened").1), [(3, 1)]);
+}
+
+#[test]
 fn a_state_ahead_of_the_log_begins_it_anew() {
     let disk = Memory::default();
     let (mut wal, _) = open(&disk).expect("opened");

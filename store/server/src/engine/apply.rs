@@ -26,6 +26,8 @@ pub(super) enum ToState {
     Copy(tokio::sync::oneshot::Sender<Result<Arc<Copied>, RequestError>>),
     /// A peer needs a copy of the state.
     Build,
+    /// Collect, and flush then, though nothing was compacted.
+    Collect,
 }
 
 /// Entries and about as many bytes that are applied together: readers wait for so long.
@@ -101,6 +103,7 @@ fn work(engine: &Arc<Engine>, inbox: &Receiver<ToState>, mut flushes: Flushes) -
                 // The owner waits for this; it ends only with the member.
                 let _ = done.send(());
             }
+            ToState::Collect => collector.resume(),
             ToState::Build => {
                 engine.tell(Input::Copied(copy(engine)?));
             }

@@ -71,6 +71,8 @@ pub(super) struct Owner {
     surplus: Surplus,
     /// Up to where the state is known to be durable.
     flushed: u64,
+    /// The state is to collect and flush once more, for the log's sake.
+    is_shedding: bool,
     /// What leases are given when another leads: nobody could renew meanwhile.
     grace: Duration,
     building: bool,
@@ -119,6 +121,7 @@ impl Owner {
             disk: Watchdog::default(),
             surplus: Surplus::default(),
             flushed: 0,
+            is_shedding: false,
             grace: election_timeout,
             building: false,
             copy_idle_since: 0,
@@ -228,6 +231,7 @@ impl Owner {
                 self.flushed = index;
                 self.cut_log();
             }
+            Input::Shedding => self.is_shedding = true,
             Input::Leases { granted, ended, checkpoints } => self.note_leases(&granted, &ended, &checkpoints),
             Input::Spared(leases) => self.lessor.spared(&leases),
             Input::KeepAlive { lease, renew, reply } => {
@@ -319,6 +323,7 @@ impl Owner {
         }
         self.withdraw_idle_copy();
         self.cut_kept_log();
+        self.go_on_shedding();
         true
     }
 

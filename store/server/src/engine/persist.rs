@@ -20,8 +20,8 @@ pub(super) enum ToLog {
     Reset { number: u64, index: u64, term: u64, hard_state: HardState, after: Vec<Message> },
     /// Sync a commit that nobody waits for.
     Commit(HardState),
-    /// Entries up to here are durably applied.
-    Release(u64),
+    /// Entries up to `flushed` are durably applied, and no peer needs those up to `unneeded`.
+    Release { unneeded: u64, flushed: u64 },
 }
 
 /// Why what steps ask for isn't durable.
@@ -72,6 +72,7 @@ fn gather(first: ToLog, inbox: &Receiver<ToLog>) -> Vec<ToLog> {
 fn write(engine: &Arc<Engine>, wal: &mut Wal, batch: Vec<ToLog>) -> Result<(), PersistError> {
     let (mut sync, mut last, mut released) = (false, None, Vec::new());
     let mut release = None;
+    wal.set_segment_bytes(segment_bytes(engine.state.live_bytes()));
     for item in batch {
         match item {
             ToLog::Step { number, persist, after } => {
@@ -89,12 +90,11 @@ fn write(engine: &Arc<Engine>, wal: &mut Wal, batch: Vec<ToLog>) -> Result<(), P
                 wal.push(&[], Some(&hard_state));
                 sync = true;
             }
-            ToLog::Release(index) => release = Some(index),
+            ToLog::Release { unneeded, flushed } => release = Some((unneeded, flushed)),
         }
     }
     if sync || last.is_some() {
         let begun = Instant::now();
-        wal.set_segment_bytes(segment_bytes(engine.state.live_bytes()));
         let placed = wal.flush(sync)?;
         // Before the owner has them applied.
         engine.state.placed(placed);
@@ -108,8 +108,11 @@ fn write(engine: &Arc<Engine>, wal: &mut Wal, batch: Vec<ToLog>) -> Result<(), P
     if let Some(step) = last {
         engine.tell(Input::Persisted { step, after: released });
     }
-    if let Some(index) = release {
-        wal.release(index)?;
+    if let Some((unneeded, flushed)) = release {
+        wal.release(unneeded)?;
+        if wal.shed(flushed)? {
+            engine.tell(Input::Shedding);
+        }
     }
     Ok(())
 }

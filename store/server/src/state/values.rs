@@ -19,7 +19,7 @@ mod window;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{ErrorKind, Result};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -210,16 +210,17 @@ impl ValueLog {
         }
     }
 
-    /// A segment of which little is left, with the first and the last revision to look for them at; never the
-    /// newest, which grows.
+    /// A segment of which little is left, with the first and the last revision to look for them at; never one
+    /// that may grow.
     pub(super) fn sparse(&self) -> Option<(u64, i64, i64)> {
         let mut segments = self.segments.lock();
         let newest = segments.values().map(|segment| segment.last).max()?;
-        for (number, segment) in segments.iter_mut().filter(|(_, segment)| segment.last < newest && segment.file == 0) {
-            // One that is gone is told of by who reads it.
-            segment.file = std::fs::metadata(self.path(*number)).map_or(0, |file| file.len());
+        for (number, segment) in segments.iter_mut().filter(|(_, segment)| segment.file == 0) {
+            // One that is gone is told of by who reads it. The newest may be the log's for as long as it has its first name.
+            let file = std::fs::metadata(self.path(*number)).ok();
+            segment.file = file.filter(|file| segment.last < newest || file.nlink() == 1).map_or(0, |file| file.len());
         }
-        let is_ready = |segment: &Segment| segment.last < newest && segment.is_sparse();
+        let is_ready = |segment: &Segment| (segment.last < newest || segment.file > 0) && segment.is_sparse();
         let (number, found) = segments.iter().find(|(_, segment)| is_ready(segment))?;
         Some((*number, found.moved, found.last))
     }

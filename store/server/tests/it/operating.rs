@@ -155,7 +155,31 @@ async fn after_churn_a_member_takes_at_most_three_times_its_live_bytes() {
         }
         client.compact(revision, Some(CompactionOptions::new().with_physical())).await.expect("compacted");
     }
-    let live = client.status().await.expect("a status").raft_used_db_size();
+    comes_to_three_times_its_live_bytes(&cluster).await;
+}
+
+/// History counts as live, so the log's segments have grown with it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_was_large_before_a_compaction_gives_its_space_back_at_rest() {
+    let cluster = Cluster::started(1).await;
+    let (mut client, mut revision) = (cluster.client(0).await, 0);
+    let (log, value) = (cluster.members[0].config.data_dir.join("log"), noise(0, 256 << 10));
+    let last_segment = || {
+        let segments = std::fs::read_dir(&log).expect("a log").flatten();
+        segments.max_by_key(std::fs::DirEntry::file_name).expect("a segment").metadata().expect("a file").len()
+    };
+    for key in (0..16).cycle().take(2000).take_while(|_| last_segment() < 20 << 20) {
+        let answer = client.put(format!("k{key}"), value.clone(), None).await.expect("written");
+        revision = answer.header().expect("a header").revision();
+    }
+    assert!(last_segment() >= 20 << 20);
+    client.compact(revision, Some(CompactionOptions::new().with_physical())).await.expect("compacted");
+    comes_to_three_times_its_live_bytes(&cluster).await;
+    assert_eq!(client.get("k0", None).await.expect("a read").kvs()[0].value(), value);
+}
+
+async fn comes_to_three_times_its_live_bytes(cluster: &Cluster) {
+    let live = cluster.client(0).await.status().await.expect("a status").raft_used_db_size();
     eventually("space that is given back", || async {
         let taken = du(&cluster.members[0].config.data_dir);
         if taken <= 3 * live { Ok(()) } else { Err(format!("{taken} bytes for {live} live ones")) }

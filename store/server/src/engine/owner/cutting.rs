@@ -2,12 +2,14 @@
 
 use store_core::replica::Retention;
 
-use super::{Owner, ToLog};
+use super::{Owner, ToLog, ToState};
 
 /// What is kept though nobody is behind, at most.
 const KEPT_BYTES_MAX: u64 = 32 << 20;
 /// Ticks between two looks at a log that is longer.
 const KEPT_TICKS: u64 = 50;
+/// Ticks between two flushes that are only for a large segment.
+const SHEDDING_TICKS: u64 = 10;
 
 impl Owner {
     /// Lets go of what is durably applied, and no peer needs.
@@ -19,13 +21,21 @@ impl Owner {
         }
         self.replica.compact_log(index);
         // A thread that has ended told so by `Failed`.
-        let _ = self.to_log.send(ToLog::Release(index));
+        let _ = self.to_log.send(ToLog::Release { unneeded: index, flushed: self.flushed });
     }
 
     /// What was kept for a peer goes once that has caught up, though nothing is written and so no flush comes.
     pub(super) fn cut_kept_log(&mut self) {
         if self.ticks.is_multiple_of(KEPT_TICKS) && self.replica.log().bytes() > 2 * KEPT_BYTES_MAX {
             self.cut_log();
+        }
+    }
+
+    /// A store that has shrunk gives its space back though nothing more is written: a flush lets the log delete a large segment, and
+    /// then a collection moves the state's values out of it.
+    pub(super) fn go_on_shedding(&mut self) {
+        if self.ticks.is_multiple_of(SHEDDING_TICKS) && std::mem::take(&mut self.is_shedding) {
+            self.to_state.give(ToState::Collect);
         }
     }
 }
