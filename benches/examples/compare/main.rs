@@ -102,7 +102,7 @@ fn progress(scenario: &Scenario, program: &Program, repetition: u16, readings: &
         cost.cores,
         figures::number(readings.client_cpu),
         cost.writes_per_sync,
-        cost.sync,
+        cost.sync_mean.unwrap_or(f64::NAN),
     );
 }
 

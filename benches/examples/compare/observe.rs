@@ -1,6 +1,6 @@
 //! What members cost: CPU, memory, syncs, disk; and what the machine is.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt as _;
@@ -26,8 +26,9 @@ pub(crate) struct Usage {
     pub(crate) resident: f64,
     /// Of it what isn't mapped from files, such as the program itself.
     pub(crate) anonymous: f64,
-    /// Syncs of logs, all members together: upper bound in seconds (as bits, for order) → syncs up to it.
-    syncs: BTreeMap<u64, f64>,
+    /// Syncs of logs, all members together, and the seconds that they took.
+    syncs: f64,
+    syncing: f64,
     members: f64,
 }
 
@@ -40,8 +41,8 @@ pub(crate) struct Cost {
     pub(crate) cores: f64,
     /// Writes that one sync of a member's log covers.
     pub(crate) writes_per_sync: f64,
-    /// Median of a sync, ms.
-    pub(crate) sync: f64,
+    /// Mean of a sync, ms; older runs have none. The histogram gives no median: its first bucket is up to a millisecond.
+    pub(crate) sync_mean: Option<f64>,
 }
 
 impl Usage {
@@ -52,15 +53,9 @@ impl Usage {
             usage.resident = usage.resident.max(memory(*pid, "VmRSS:"));
             usage.anonymous = usage.anonymous.max(memory(*pid, "RssAnon:"));
             // A member that says nothing of its syncs is measured without them.
-            for line in metrics(*port).unwrap_or_default().lines() {
-                if let Some(rest) = line.strip_prefix("etcd_disk_wal_fsync_duration_seconds_bucket{")
-                    && let Some((labels, count)) = rest.rsplit_once(' ')
-                    && let Some(bound) = labels.split("le=\"").nth(1).and_then(|b| b.split('"').next())
-                    && let (Ok(bound), Ok(count)) = (bound.replace("+Inf", "inf").parse::<f64>(), count.parse::<f64>())
-                {
-                    *usage.syncs.entry(bound.to_bits()).or_default() += count;
-                }
-            }
+            let metrics = metrics(*port).unwrap_or_default();
+            usage.syncs += sample(&metrics, "etcd_disk_wal_fsync_duration_seconds_count");
+            usage.syncing += sample(&metrics, "etcd_disk_wal_fsync_duration_seconds_sum");
         }
         usage
     }
@@ -68,33 +63,19 @@ impl Usage {
     /// What so many operations cost since, of which so many were writes.
     pub(crate) fn cost_since(&self, before: &Self, operations: u64, writes: u64, seconds: f64) -> Cost {
         let cpu = self.cpu - before.cpu;
-        let since =
-            |(bound, count): (&u64, &f64)| (f64::from_bits(*bound), count - before.syncs.get(bound).unwrap_or(&0.0));
-        let syncs: Vec<(f64, f64)> = self.syncs.iter().map(since).collect();
-        let all = syncs.last().map_or(0.0, |(_, count)| *count);
+        let syncs = (self.syncs - before.syncs).max(1.0);
         Cost {
             members_cpu: cpu * 1e6 / (operations as f64).max(1.0),
             cores: cpu / seconds.max(1e-9),
-            writes_per_sync: writes as f64 * self.members / all.max(1.0),
-            sync: median(&syncs) * 1000.0,
+            writes_per_sync: writes as f64 * self.members / syncs,
+            sync_mean: Some((self.syncing - before.syncing) * 1000.0 / syncs),
         }
     }
 }
 
-/// Of a cumulated histogram, linear within the bucket as Prometheus does.
-fn median(buckets: &[(f64, f64)]) -> f64 {
-    let rank = buckets.last().map_or(0.0, |(_, count)| count / 2.0);
-    if rank == 0.0 {
-        return 0.0;
-    }
-    let (mut low, mut below) = (0.0, 0.0);
-    for (bound, count) in buckets {
-        if *count >= rank && *count > below {
-            return if bound.is_finite() { low + (bound - low) * (rank - below) / (count - below) } else { low };
-        }
-        (low, below) = (*bound, *count);
-    }
-    0.0
+/// The value of a series without labels; 0 if it isn't there.
+fn sample(metrics: &str, name: &str) -> f64 {
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok()).unwrap_or(0.0)
 }
 
 fn memory(pid: u32, kind: &str) -> f64 {

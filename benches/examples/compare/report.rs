@@ -110,14 +110,20 @@ impl Report {
             "\nWhat an operation (or event) cost, etcd / ours, medians. CPU of all members together; writes that one sync"
         )?;
         writeln!(out, "of a member's log covers. Members' costs of `go-range` include writing the keys.\n")?;
-        writeln!(out, "| Row | members, µs | client, µs | members, cores | writes a sync | sync p50, ms |")?;
+        writeln!(out, "| Row | members, µs | client, µs | members, cores | writes a sync | mean sync, ms |")?;
         writeln!(out, "|---|---|---|---|---|---|")?;
-        let columns: [fn(&Readings) -> f64; 5] =
-            [|r| r.cost.members_cpu, |r| r.client_cpu, |r| r.cost.cores, |r| r.cost.writes_per_sync, |r| r.cost.sync];
+        let columns: [fn(&Readings) -> f64; 5] = [
+            |r| r.cost.members_cpu,
+            |r| r.client_cpu,
+            |r| r.cost.cores,
+            |r| r.cost.writes_per_sync,
+            |r| r.cost.sync_mean.unwrap_or(f64::NAN),
+        ];
         for row in &self.rows {
             write!(out, "| {} |", row.scenario.name)?;
             for of in columns {
-                let median = |readings| spread(readings, of).map_or("–".to_owned(), |(median, ..)| number(median));
+                let known = |readings| spread(readings, of).filter(|(median, ..)| !median.is_nan());
+                let median = |readings| known(readings).map_or("–".to_owned(), |(median, ..)| number(median));
                 write!(out, " {} / {} |", median(&row.etcd), median(&row.ours))?;
             }
             writeln!(out)?;
