@@ -22,6 +22,8 @@ use serde_json::{Map, Value};
 use crate::quantity::Quantity;
 use crate::schema::{Element, Shape, TypeId};
 use crate::time;
+use tree::Room;
+pub use tree::TooBranched;
 
 /// Of a name in a path that is told, which all that is below it repeats: as long as a label's key may be.
 pub const NAME_CHARS_MAX: usize = 317;
@@ -77,10 +79,18 @@ pub enum DecodeError {
 /// # Errors
 /// See [`DecodeError`].
 pub fn json(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<Decoded, DecodeError> {
-    let (object, duplicates) = tree::parse(bytes)
-        .or_else(|_| tree::parse(String::from_utf8_lossy(bytes).as_bytes()))
+    let (object, duplicates) = tree::parse(bytes, &Room::of_request())
+        .or_else(|_| tree::parse(String::from_utf8_lossy(bytes).as_bytes(), &Room::of_request()))
         .map_err(|e| DecodeError::Syntax(e.to_string()))?;
     finish(bytes, object, duplicates, ty, validation)
+}
+
+/// Reads a request's JSON as it is, whatever value it is.
+///
+/// # Errors
+/// As of [`raw::read`](crate::raw::read), or that it is [`TooBranched`].
+pub fn value(bytes: &[u8]) -> Result<Value, serde_json::Error> {
+    tree::parse(bytes, &Room::of_request()).map(|(value, _)| value)
 }
 
 /// Decodes one YAML document.
@@ -90,7 +100,8 @@ pub fn json(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<
 pub fn yaml(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<Decoded, DecodeError> {
     // JSON is YAML, and is read much faster as what it is.
     let may_be_json = bytes.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{');
-    let read = may_be_json.then(|| tree::parse(bytes).ok()).flatten().map_or_else(|| tree::parse_yaml(bytes), Ok);
+    let as_json = may_be_json.then(|| tree::parse(bytes, &Room::of_request()).ok()).flatten();
+    let read = as_json.map_or_else(|| tree::parse_yaml(bytes), Ok);
     let (mut object, duplicates) =
         read.map_err(|e| DecodeError::Syntax(format!("error converting YAML to JSON: yaml: {e}")))?;
     whole_numbers(&mut object);

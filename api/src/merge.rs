@@ -58,7 +58,9 @@ impl PatchError {
 /// # Errors
 /// See [`PatchError`]; the object is then unchanged.
 pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
-    let mut steps: Vec<Value> = crate::raw::read(patch).map_err(|e| PatchError::Syntax(e.to_string()))?;
+    let Value::Array(mut steps) = crate::decode::value(patch).map_err(|e| PatchError::Syntax(e.to_string()))? else {
+        return Err(PatchError::Syntax("it is no list of operations".to_owned()));
+    };
     if steps.len() > OPERATIONS_MAX {
         return Err(PatchError::TooLong(steps.len()));
     }

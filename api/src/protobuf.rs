@@ -19,6 +19,7 @@ pub use transcode::Transcoder;
 
 use serde_json::Value;
 
+use crate::decode::TooBranched;
 use crate::gvk;
 use crate::schema::{TypeId, kind_type};
 
@@ -41,6 +42,9 @@ pub enum ProtobufError {
     /// Nested too deeply.
     #[error("nested deeper than {DEPTH_MAX} messages")]
     Depth,
+    /// It would take too much memory.
+    #[error(transparent)]
+    TooBranched(#[from] TooBranched),
     /// A string isn't UTF-8.
     #[error("a string is not UTF-8")]
     Utf8,
@@ -145,7 +149,7 @@ pub fn write_item<T>(out: &mut Vec<u8>, message: impl FnOnce(&mut Vec<u8>) -> T)
 /// # Errors
 /// See [`ProtobufError`].
 pub fn decode(ty: TypeId, bytes: &[u8]) -> Result<Value, ProtobufError> {
-    read::message(ty, bytes, 0).map(Value::Object)
+    read::document(ty, bytes).map(Value::Object)
 }
 
 /// Encodes an object as a message of a type. Fields that the type doesn't know are left out.
@@ -174,7 +178,7 @@ pub fn decode_object(bytes: &[u8]) -> Result<Value, ProtobufError> {
     let mut map = serde_json::Map::new();
     map.insert("kind".to_owned(), envelope.kind.into());
     map.insert("apiVersion".to_owned(), envelope.api_version.into());
-    map.extend(read::message(ty, envelope.raw, 0)?);
+    map.extend(read::document(ty, envelope.raw)?);
     Ok(Value::Object(map))
 }
 

@@ -8,6 +8,8 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::decode::tree::{self, Room};
+
 /// How keys begin that `serde_json` takes for its own: an object that has one first is read as something else, or not at all.
 pub const RESERVED: &str = "$serde_json::private::";
 
@@ -31,7 +33,7 @@ pub fn read<T: DeserializeOwned>(json: impl AsRef<[u8]>) -> Result<T, serde_json
 pub fn has_reserved_key(json: &[u8]) -> bool {
     // Any of its letters may be escaped.
     let is_plain = str::from_utf8(json).is_ok_and(|text| !text.contains(RESERVED) && !text.contains(r"\u00"));
-    !is_plain && crate::decode::tree::parse(json).is_err_and(|error| error.is_data())
+    !is_plain && tree::parse(json, &Room::unbounded()).is_err_and(|error| error.is_data())
 }
 
 /// What `json.Marshal` makes of a value, whose objects are maps: members are sorted by name.

@@ -31,6 +31,28 @@ fn a_small_document_does_not_become_a_large_one() {
     assert_eq!(told, [format!("duplicate field \"{}.a\"", "x".repeat(NAME_CHARS_MAX))]);
 }
 
+/// Its parts are counted only once it is a tree, and those of a patch or a custom object never.
+#[test]
+fn no_encoding_makes_a_tree_of_any_size() {
+    for (objects, is_refused) in [(tree::BRANCHES_MAX - 10, false), (tree::BRANCHES_MAX, true)] {
+        let some = |count| Value::from(vec![serde_json::json!({}); count]);
+        let text = some(objects).to_string();
+        // Half of them are messages, and half JSON within one.
+        let metadata = serde_json::json!({"ownerReferences": some(objects / 2)});
+        let revision = serde_json::json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": metadata, "data": some(objects / 2)});
+        let protobuf = crate::protobuf::encode_object(&revision).expect("protobuf");
+        let patch = format!(r#"[{{"op":"add","path":"/a","value":{text}}}]"#);
+        let faults = [
+            json(format!(r#"{{"a":{text}}}"#).as_bytes(), None, Validation::Ignore).err().map(|e| e.to_string()),
+            yaml(format!("a: {text}").as_bytes(), None, Validation::Ignore).err().map(|e| e.to_string()),
+            crate::protobuf::decode_object(&protobuf).err().map(|e| e.to_string()),
+            crate::merge::json_patch(&mut serde_json::json!({}), patch.as_bytes()).err().map(|e| e.to_string()),
+        ];
+        let are_told = faults.each_ref().map(|fault| Some(fault.as_ref()?.contains(&TooBranched.to_string())));
+        assert_eq!(are_told, [is_refused.then_some(true); 4], "{faults:?}");
+    }
+}
+
 #[test]
 fn unknown_fields_are_dropped_told_or_refused() {
     let text = r#"{"spec":{"foo":1,"replicas":2,"template":{"spec":{"containers":[{"name":"c","imagee":"x"}]}}}}"#;

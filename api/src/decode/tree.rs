@@ -18,9 +18,37 @@ const DUPLICATES_MAX: usize = 100;
 /// What YAML may come to when its aliases are followed, in bytes of JSON roughly: more than a request may bring.
 const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
+/// Objects and lists of a document. Four bytes make an object that takes 700, so this keeps a request's tree within 200 MB; what the
+/// store takes has fewer, unless it is made of little else.
+pub(crate) const BRANCHES_MAX: usize = 1 << 18;
+
+/// How many objects and lists a document may have yet, in whichever encodings its parts are.
+pub(crate) struct Room(Cell<usize>);
+
+/// A document has more objects and lists than there is room for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a request may have {BRANCHES_MAX} objects and lists in it")]
+pub struct TooBranched;
+
+impl Room {
+    pub(crate) fn of_request() -> Self {
+        Self(Cell::new(BRANCHES_MAX))
+    }
+
+    pub(crate) fn unbounded() -> Self {
+        Self(Cell::new(usize::MAX))
+    }
+
+    /// For one more.
+    pub(crate) fn take(&self) -> Result<(), TooBranched> {
+        self.0.set(self.0.get().checked_sub(1).ok_or(TooBranched)?);
+        Ok(())
+    }
+}
+
 /// Parses `bytes`; the second result tells of duplicate keys.
-pub(crate) fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_json::Error> {
-    let notes = Notes::default();
+pub(crate) fn parse(bytes: &[u8], room: &Room) -> Result<(Value, Vec<String>), serde_json::Error> {
+    let notes = Notes::new(&[], room);
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = Seed(&notes).deserialize(&mut deserializer)?;
     deserializer.end()?;
@@ -32,7 +60,8 @@ pub(super) fn parse_yaml(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_nor
     if let Some(objection) = super::scan::objection(bytes) {
         return Err(serde_norway::Error::custom(objection));
     }
-    let notes = Notes { yaml: bytes, ..Notes::default() };
+    let room = Room::of_request();
+    let notes = Notes::new(bytes, &room);
     let mut value = Seed(&notes).deserialize(serde_norway::Deserializer::from_slice(bytes))?;
     merge_keys(&mut value);
     Ok((value, notes.findings()))
@@ -60,7 +89,6 @@ fn merge_keys(value: &mut Value) {
     }
 }
 
-#[derive(Default)]
 struct Notes<'a> {
     /// Paths of duplicate keys, such as `.spec.ports[0].name`. Hardly any document has one: so a path begins where the key is, and
     /// grows on the way back to the document's start.
@@ -71,9 +99,14 @@ struct Notes<'a> {
     yaml: &'a [u8],
     /// What it has come to so far.
     expanded: Cell<usize>,
+    room: &'a Room,
 }
 
-impl Notes<'_> {
+impl<'a> Notes<'a> {
+    fn new(yaml: &'a [u8], room: &'a Room) -> Self {
+        Self { duplicates: RefCell::default(), lines: RefCell::default(), yaml, expanded: Cell::new(0), room }
+    }
+
     /// The parser bounds how often it follows an alias, and not what it copies then.
     fn expand<E: serde::de::Error>(&self, bytes: usize) -> Result<(), E> {
         if self.yaml.is_empty() {
@@ -183,6 +216,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
+        self.0.room.take().map_err(A::Error::custom)?;
         let mut list = Vec::new();
         loop {
             let at = list.len();
@@ -194,6 +228,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
+        self.0.room.take().map_err(A::Error::custom)?;
         let mut map = Map::new();
         while let Some(Key(key)) = access.next_key()? {
             if key.starts_with(RESERVED) {

@@ -2,9 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::map::Entry;
 use serde_json::{Map, Value};
 
 use super::{DEPTH_MAX, ProtobufError};
+use crate::decode::tree::{self, Room};
 use crate::schema::{Element, Field, Presence, Shape, TypeId, Wire, is_zero};
 use crate::time;
 
@@ -74,11 +76,24 @@ fn is_absent(field: &Field, value: &Value) -> bool {
     value.is_null() || field.presence == Presence::IfNotZero && is_zero(value)
 }
 
-/// Reads a message of a type.
-pub(super) fn message(ty: TypeId, bytes: &[u8], depth: usize) -> Result<Map<String, Value>, ProtobufError> {
+/// Where in its document a message is.
+#[derive(Clone, Copy)]
+struct Within<'a> {
+    depth: usize,
+    room: &'a Room,
+}
+
+/// Reads a message of a type that lies in no other.
+pub(super) fn document(ty: TypeId, bytes: &[u8]) -> Result<Map<String, Value>, ProtobufError> {
+    message(ty, bytes, Within { depth: 0, room: &Room::of_request() })
+}
+
+fn message(ty: TypeId, bytes: &[u8], Within { depth, room }: Within<'_>) -> Result<Map<String, Value>, ProtobufError> {
     if depth > DEPTH_MAX {
         return Err(ProtobufError::Depth);
     }
+    room.take()?;
+    let within = Within { depth: depth + 1, room };
     let mut out = Map::new();
     let mut reader = Reader::new(bytes);
     while let Some((tag, wire)) = reader.key()? {
@@ -86,11 +101,11 @@ pub(super) fn message(ty: TypeId, bytes: &[u8], depth: usize) -> Result<Map<Stri
             None => reader.skip(wire)?,
             Some(Wire::Embedded(_, inner)) => {
                 expect(wire, 2, tag)?;
-                out.extend(message(inner, reader.bytes()?, depth + 1)?);
+                out.extend(message(inner, reader.bytes()?, within)?);
             }
             Some(Wire::Field(index)) => {
                 let field = &ty.fields()[usize::from(index)];
-                read_field(field, wire, &mut reader, depth, &mut out)?;
+                read_field(field, wire, &mut reader, within, &mut out)?;
             }
         }
     }
@@ -112,19 +127,19 @@ fn read_field(
     field: &Field,
     wire: u64,
     reader: &mut Reader<'_>,
-    depth: usize,
+    within: Within<'_>,
     out: &mut Map<String, Value>,
 ) -> Result<(), ProtobufError> {
     match field.shape {
         Shape::One(kind) => {
-            let value = element(field, kind, wire, reader, depth)?;
+            let value = element(field, kind, wire, reader, within)?;
             if !is_absent(field, &value) {
                 out.insert(field.name.to_owned(), value);
             }
         }
         Shape::List(kind) => {
-            let slot = out.entry(field.name).or_insert_with(|| Value::Array(Vec::new()));
-            let value = element(field, kind, wire, reader, depth)?;
+            let slot = branch(out, field.name, Value::Array(Vec::new()), within)?;
+            let value = element(field, kind, wire, reader, within)?;
             if let Value::Array(list) = slot {
                 list.push(value);
             }
@@ -147,20 +162,32 @@ fn read_field(
                             Err(_) => ("data", STANDARD.encode(bytes).into()),
                         };
                     }
-                    2 => value = element(field, kind, wire, &mut entry, depth)?,
+                    2 => value = element(field, kind, wire, &mut entry, within)?,
                     _ => entry.skip(wire)?,
                 }
             }
             if key.starts_with(crate::raw::RESERVED) {
                 return Err(ProtobufError::Value(field.name.to_owned()));
             }
-            let slot = out.entry(name).or_insert_with(|| Value::Object(Map::new()));
-            if let Value::Object(map) = slot {
+            if let Value::Object(map) = branch(out, name, Value::Object(Map::new()), within)? {
                 map.insert(key, value);
             }
         }
     }
     Ok(())
+}
+
+/// The list or map of a field, which begins as `empty`.
+fn branch<'a>(
+    out: &'a mut Map<String, Value>,
+    name: &str,
+    empty: Value,
+    within: Within<'_>,
+) -> Result<&'a mut Value, ProtobufError> {
+    Ok(match out.entry(name) {
+        Entry::Occupied(begun) => begun.into_mut(),
+        Entry::Vacant(place) => within.room.take().map(|()| place.insert(empty))?,
+    })
 }
 
 fn zero(kind: Element) -> Value {
@@ -178,7 +205,7 @@ fn element(
     kind: Element,
     wire: u64,
     reader: &mut Reader<'_>,
-    depth: usize,
+    within: Within<'_>,
 ) -> Result<Value, ProtobufError> {
     let wanted = match kind {
         Element::Bool | Element::Int32 | Element::Int64 => 0,
@@ -213,7 +240,9 @@ fn element(
             if raw.is_empty() {
                 return Ok(Value::Null);
             }
-            crate::raw::read(&raw).map_err(|_| ProtobufError::Value(field.name.to_owned()))
+            let fault =
+                |_| within.room.take().map_or_else(Into::into, |()| ProtobufError::Value(field.name.to_owned()));
+            tree::parse(raw.as_bytes(), within.room).map(|(value, _)| value).map_err(fault)
         }
         Element::StringList => {
             let mut list = Vec::new();
@@ -226,21 +255,21 @@ fn element(
             Ok(Value::Array(list))
         }
         Element::SchemaOrArray(ty) => {
-            schema_or(ty, bytes, depth, |inner| message(ty, inner, depth + 1).map(Value::Object))
+            schema_or(ty, bytes, within, |inner| message(ty, inner, within).map(Value::Object))
         }
-        Element::SchemaOrStrings(ty) => schema_or(ty, bytes, depth, |inner| Ok(text(inner).into())),
+        Element::SchemaOrStrings(ty) => schema_or(ty, bytes, within, |inner| Ok(text(inner).into())),
         Element::SchemaOrBool(ty) => {
             let mut schema = None;
             let allows = numbers(bytes)?.0 != 0;
             each(bytes, |tag, inner| {
                 if tag == 2 {
-                    schema = Some(message(ty, inner, depth + 1)?);
+                    schema = Some(message(ty, inner, within)?);
                 }
                 Ok(())
             })?;
             Ok(schema.map_or(Value::Bool(allows), Value::Object))
         }
-        Element::Ref(ty) => Ok(Value::Object(message(ty, bytes, depth + 1)?)),
+        Element::Ref(ty) => Ok(Value::Object(message(ty, bytes, within)?)),
         // Scalars were read above.
         Element::Bool | Element::Int32 | Element::Int64 | Element::Double => Ok(Value::Null),
     }
@@ -299,13 +328,13 @@ fn numbers(bytes: &[u8]) -> Result<(i64, i64), ProtobufError> {
 fn schema_or(
     ty: TypeId,
     bytes: &[u8],
-    depth: usize,
+    within: Within<'_>,
     item: impl Fn(&[u8]) -> Result<Value, ProtobufError>,
 ) -> Result<Value, ProtobufError> {
     let (mut schema, mut list) = (None, Vec::new());
     each(bytes, |tag, inner| {
         match tag {
-            1 => schema = Some(message(ty, inner, depth + 1)?),
+            1 => schema = Some(message(ty, inner, within)?),
             2 => list.push(item(inner)?),
             _ => {}
         }

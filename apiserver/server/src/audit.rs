@@ -163,7 +163,7 @@ fn tree(bytes: &Bytes, media: &str) -> Value {
             decode::yaml(bytes, None, Validation::Ignore).map(|read| read.object).unwrap_or_default()
         }
         // Patches are JSON under other names. What the decoder takes mustn't go unseen here for a byte that is no letter.
-        _ => api::raw::read(&*String::from_utf8_lossy(bytes)).unwrap_or_default(),
+        _ => decode::value(String::from_utf8_lossy(bytes).as_bytes()).unwrap_or_default(),
     }
 }
 

@@ -71,7 +71,7 @@ pub(crate) async fn bind_named(app: &Arc<App>, call: &Call, target: &Target) -> 
 
 /// The bindings of a list; `None` if the body is something else.
 fn list(call: &Call) -> Option<Vec<Value>> {
-    let mut body: Value = api::raw::read(&call.body).ok()?;
+    let mut body = api::decode::value(&call.body).ok()?;
     let is_list = meta::text(&body, "/kind") == "List";
     match body.get_mut("items").map(Value::take) {
         Some(Value::Array(items)) if is_list => Some(items),
