@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use api::status::Status;
+use apiserver_core::kinds;
 use apiserver_core::negotiate::Encoding;
 use apiserver_core::options::{ListOptions, VersionMatch};
 use apiserver_core::render::{List, Rope, View};
@@ -136,10 +137,19 @@ fn is_exact_unasked(app: &App, target: &Target, options: &ListOptions) -> bool {
         && read::only_name(target, options).is_none()
 }
 
+/// Kubernetes gives a list of any version from its cache, which has all but events, and ignores its limit. Programs rely on that, and
+/// don't go on. Source: `computeListLimit` of apiserver's `cacher`.
+fn is_whole_unasked(target: &Target, options: &ListOptions) -> bool {
+    options.resource_version == Some(0) && !kinds::is_event(target.resource)
+}
+
 /// `GET` of a collection.
 pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let (view, mut options) = (view(call, target, "list")?, ListOptions::parse(&call.query, false)?);
     read::check_fields(target.resource, &options)?;
+    if is_whole_unasked(target, &options) {
+        options.limit = 0;
+    }
     let is_streamed = options.limit == 0 && view.form.encoding == Encoding::Json;
     let is_exact = is_exact_unasked(app, target, &options);
     if is_exact {

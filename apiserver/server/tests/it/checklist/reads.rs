@@ -150,7 +150,14 @@ fn lists_are_of_the_version_that_is_asked_for() {
     assert_eq!((count(&exact), version(&exact)), (Some(1), version(&first)));
     let newer = list(format!("resourceVersion={}&resourceVersionMatch=NotOlderThan", version(&first)));
     assert_eq!(count(&newer), Some(2));
-    assert_eq!(count(&list("resourceVersion=0".to_owned())), Some(2));
+    assert_eq!(count(&list("resourceVersion=0&limit=1".to_owned())), Some(2), "any version comes whole");
+    let events = "/api/v1/namespaces/default/events";
+    for name in ["a", "b"] {
+        let event = json!({"metadata": {"name": name}, "involvedObject": {"namespace": "default"}});
+        assert_eq!(post(&cluster, events, &event).0, 201);
+    }
+    let paged = get(&cluster, &format!("{events}?resourceVersion=0&limit=1"), "application/json");
+    assert_eq!(count(&json_of(&paged)), Some(1), "but for events");
     let page = list("limit=1".to_owned());
     assert_eq!((count(&page), &page["metadata"]["remainingItemCount"]), (Some(1), &json!(1)));
 }
