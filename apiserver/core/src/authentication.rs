@@ -6,6 +6,7 @@ mod claims;
 mod distributed;
 #[cfg(test)]
 mod tests;
+mod token;
 
 use expressions::url;
 use serde::Deserialize;
@@ -13,6 +14,7 @@ use serde_json::Value;
 
 use self::claims::{ClaimRule, Mappings, UserRule};
 pub use self::distributed::Source;
+pub use self::token::{Header, Token};
 use crate::strict::{self, demand};
 use crate::user::User;
 

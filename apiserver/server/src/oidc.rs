@@ -7,14 +7,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use apiserver_core::authentication::{Authenticator, Issuer, Source};
-use apiserver_core::meta;
+use apiserver_core::authentication::{Authenticator, Header, Issuer, Source, Token};
 use apiserver_core::user::User;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, header};
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use jsonwebtoken::DecodingKey;
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk};
+use p521::ecdsa::signature::Verifier as _;
 use parking_lot::RwLock;
 use rustls::ClientConfig;
 use serde_json::Value;
@@ -22,8 +23,9 @@ use tokio::sync::{Mutex, Semaphore};
 use transport::tls::{self, TlsError, Trust};
 use url::Url;
 
+use crate::app::unix_now;
+use crate::http::BoxError;
 use crate::outgoing::{self, Destination, REQUESTS_MAX};
-use crate::tokens::hides_documents;
 
 /// Keys are fetched again after this at the earliest, whatever keys tokens name.
 const AGAIN: Duration = Duration::from_secs(10);
@@ -33,13 +35,11 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 const CLAIMS_BYTES_MAX: usize = 256 << 10;
 /// Such tokens that are fetched at once.
 const SOURCES_MAX: usize = 32;
-/// How far a provider's clock may be ahead. A token's end has no such grace.
-const EARLY_SECONDS_MAX: u64 = 60;
 
 /// A provider, and how its tokens are read.
 pub(crate) struct Provider {
     pub(crate) authenticator: Authenticator,
-    algorithms: Vec<Algorithm>,
+    algorithms: Vec<String>,
     tls: Arc<ClientConfig>,
     keys: RwLock<Arc<[Jwk]>>,
     /// When they were asked for last; locked meanwhile.
@@ -47,41 +47,35 @@ pub(crate) struct Provider {
     sources: Semaphore,
 }
 
-/// Claims are looked at once the signature is found good.
-fn is_of_claims(fault: &ErrorKind) -> bool {
-    matches!(
-        fault,
-        ErrorKind::ExpiredSignature
-            | ErrorKind::ImmatureSignature
-            | ErrorKind::InvalidAudience
-            | ErrorKind::InvalidIssuer
-            | ErrorKind::MissingRequiredClaim(_)
-    )
+/// Whether one of these keys has signed a token, by the algorithm that it names.
+fn is_signed(token: &Token<'_>, keys: &[Jwk]) -> bool {
+    let Header { alg, kid, .. } = &token.header;
+    let is_by = |jwk: &Jwk| match alg.as_str() {
+        "ES512" => check_es512(token, jwk).is_ok(),
+        other => check_by_library(token, jwk, other).unwrap_or(false),
+    };
+    keys.iter().filter(|jwk| kid.is_none() || jwk.common.key_id == *kid).any(is_by)
 }
 
-/// A token's claims; `None` if none of these keys has signed it.
-fn judge(issuer: &Issuer, keys: &[Jwk], token: &str, header: &Header) -> Option<Result<Value, String>> {
-    let mut validation = Validation::new(header.alg);
-    validation.validate_nbf = true;
-    // The leeway is for both ends; the other setting takes it back from one.
-    (validation.leeway, validation.reject_tokens_expiring_in_less_than) = (EARLY_SECONDS_MAX, EARLY_SECONDS_MAX);
-    validation.set_issuer(&[&issuer.url]);
-    validation.set_audience(&issuer.audiences);
-    validation.set_required_spec_claims(&["exp", "iss", "aud"]);
-    let named = keys.iter().filter(|jwk| header.kid.is_none() || jwk.common.key_id == header.kid);
-    named.filter_map(|jwk| DecodingKey::from_jwk(jwk).ok()).find_map(|key| {
-        match jsonwebtoken::decode::<Value>(token, &key, &validation) {
-            Ok(decoded) => Some(Ok(decoded.claims)),
-            Err(error) => is_of_claims(error.kind()).then(|| Err(error.to_string())),
-        }
-    })
+/// It fails for a key of another family than the algorithm's.
+fn check_by_library(token: &Token<'_>, jwk: &Jwk, algorithm: &str) -> jsonwebtoken::errors::Result<bool> {
+    let key = DecodingKey::from_jwk(jwk)?;
+    jsonwebtoken::crypto::verify(token.signature, token.signed.as_bytes(), &key, algorithm.parse()?)
+}
+
+/// Source: RFC 7518 §3.4, §6.2.1.
+fn check_es512(token: &Token<'_>, jwk: &Jwk) -> Result<(), BoxError> {
+    let AlgorithmParameters::EllipticCurve(key) = &jwk.algorithm else { return Err("it is of no curve".into()) };
+    let uncompressed = [vec![4], URL_SAFE_NO_PAD.decode(&key.x)?, URL_SAFE_NO_PAD.decode(&key.y)?].concat();
+    let signature = p521::ecdsa::Signature::from_slice(&URL_SAFE_NO_PAD.decode(token.signature)?)?;
+    Ok(p521::ecdsa::VerifyingKey::from_sec1_bytes(&uncompressed)?.verify(token.signed.as_bytes(), &signature)?)
 }
 
 impl Provider {
     /// It begins with the keys of the one that it replaces, if that had them from the same place: it may be away just now.
     pub(crate) fn new(
         authenticator: Authenticator,
-        algorithms: &[Algorithm],
+        algorithms: &[String],
         earlier: Option<&Self>,
     ) -> Result<Self, TlsError> {
         let issuer = &authenticator.issuer;
@@ -103,7 +97,7 @@ impl Provider {
     ///
     /// # Errors
     /// Why it proves nobody.
-    pub(crate) async fn user(self: &Arc<Self>, token: &str) -> Result<User, String> {
+    pub(crate) async fn user(self: &Arc<Self>, token: Token<'_>) -> Result<User, String> {
         let mut claims = self.claims(token).await?;
         if let Some((claim, source)) = self.authenticator.groups_elsewhere(&claims)? {
             let fetched = tokio::time::timeout(ANSWER_MAX, Box::pin(self.claims_at(&source))).await;
@@ -115,26 +109,22 @@ impl Provider {
         self.authenticator.user(&claims)
     }
 
-    fn header(&self, token: &str) -> Result<Header, String> {
-        let header = jsonwebtoken::decode_header(token).map_err(|error| error.to_string())?;
-        if !self.algorithms.contains(&header.alg) {
-            return Err(format!("it is signed by {:?}", header.alg));
-        }
-        Ok(header)
+    fn check_algorithm(&self, token: &Token<'_>) -> Result<(), String> {
+        let named = &token.header.alg;
+        if self.algorithms.contains(named) { Ok(()) } else { Err(format!("it is signed by {named:.16}")) }
     }
 
     /// What a token of this provider's says.
-    async fn claims(self: &Arc<Self>, token: &str) -> Result<Value, String> {
-        let header = self.header(token)?;
-        let judged = || {
-            let keys = self.keys.read().clone();
-            judge(&self.authenticator.issuer, &keys, token, &header)
-        };
-        if let Some(judged) = judged() {
-            return judged;
+    async fn claims(self: &Arc<Self>, token: Token<'_>) -> Result<Value, String> {
+        self.check_algorithm(&token)?;
+        let keys = || self.keys.read().clone();
+        if !is_signed(&token, &keys()) {
+            self.refresh().await?;
+            if !is_signed(&token, &keys()) {
+                return Err("no key of the provider's has signed it".to_owned());
+            }
         }
-        self.refresh().await?;
-        judged().unwrap_or_else(|| Err("no key of the provider's has signed it".to_owned()))
+        token.claims(&self.authenticator.issuer, unix_now())
     }
 
     /// What the token says that a source answers with. The provider has named him, and he may name any issuer.
@@ -144,16 +134,17 @@ impl Provider {
             return Err("it isn't of https".to_owned());
         }
         let token = self.get(&source.endpoint, &source.access_token, CLAIMS_BYTES_MAX).await?;
-        let token = str::from_utf8(token.trim_ascii()).ok().filter(|token| !hides_documents(token));
-        let token = token.ok_or("it gave no token")?;
-        let said = jsonwebtoken::dangerous::insecure_decode::<Value>(token).map_err(|error| error.to_string())?.claims;
-        let (own, named) = (&self.authenticator.issuer, meta::text(&said, "/iss"));
-        if named == own.url {
+        let token = str::from_utf8(token.trim_ascii()).ok().and_then(Token::read).ok_or("it gave no token")?;
+        let own = &self.authenticator.issuer;
+        if token.issuer() == own.url {
             return self.claims(token).await;
         }
-        let (issuer, header) = (own.another(named)?, self.header(token)?);
-        let judged = judge(&issuer, &self.fetch(&issuer).await?, token, &header);
-        judged.unwrap_or_else(|| Err(format!("no key of {named} has signed its token")))
+        let issuer = own.another(token.issuer())?;
+        self.check_algorithm(&token)?;
+        if !is_signed(&token, &self.fetch(&issuer).await?) {
+            return Err(format!("no key of {} has signed its token", issuer.url));
+        }
+        token.claims(&issuer, unix_now())
     }
 
     async fn refresh(self: &Arc<Self>) -> Result<(), String> {

@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use apiserver_core::authentication::{Anonymous, Configuration};
+use apiserver_core::authentication::{Anonymous, Configuration, Token};
 use apiserver_core::user::User;
-use jsonwebtoken::Algorithm::{self, ES256, ES384, PS256, PS384, PS512, RS256, RS384, RS512};
 use parking_lot::RwLock;
 use serde_json::{Value, json};
 
@@ -19,8 +18,8 @@ use crate::config::{Authentication, ConfigError, OidcProvider, Providers, read_y
 use crate::oidc::Provider;
 
 const SETTING: &str = "authentication";
-/// By which the providers of a file may sign.
-const ALGORITHMS: [Algorithm; 8] = [RS256, RS384, RS512, ES256, ES384, PS256, PS384, PS512];
+/// By which a provider may sign: that of a file by all, that of flags by those that they name.
+const ALGORITHMS: [&str; 9] = ["RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512"];
 
 /// What was said last, and could be used.
 #[derive(Default)]
@@ -44,7 +43,8 @@ impl Believed {
             None => {}
             Some(Providers::File(file)) => believed.take_file(file, read_yaml(SETTING, file)?, settings)?,
             Some(Providers::One(one)) => {
-                let taken = algorithms(&one.algorithms).and_then(|all| believed.take(as_file(one)?, &all, settings));
+                let taken = check_algorithms(&one.algorithms)
+                    .and_then(|()| believed.take(as_file(one)?, &one.algorithms, settings));
                 taken.map_err(|why| ConfigError::of("OIDC", why))?;
             }
         }
@@ -52,11 +52,11 @@ impl Believed {
     }
 
     fn take_file(&self, file: &Path, said: Value, settings: &Authentication) -> Result<(), ConfigError> {
-        let taken = self.take(said, &ALGORITHMS, settings);
+        let taken = self.take(said, &ALGORITHMS.map(str::to_owned), settings);
         taken.map_err(|why| ConfigError::of(SETTING, format!("{}: {why}", file.display())))
     }
 
-    fn take(&self, said: Value, algorithms: &[Algorithm], settings: &Authentication) -> Result<(), String> {
+    fn take(&self, said: Value, algorithms: &[String], settings: &Authentication) -> Result<(), String> {
         let own_issuers = settings.account_tokens.as_ref().map_or(&[][..], |tokens| &tokens.issuers);
         let Configuration { jwt, anonymous } = Configuration::read(&said, own_issuers)?;
         let (before, mut providers) = (self.now.read().clone(), Vec::new());
@@ -72,9 +72,9 @@ impl Believed {
     /// Whom a token proves, if it says that it is one of these providers'.
     pub(crate) async fn user(&self, token: &str) -> Option<User> {
         let now = Some(self.now.read().clone()).filter(|now| !now.providers.is_empty())?;
-        let claims = jsonwebtoken::dangerous::insecure_decode::<Value>(token).ok()?.claims;
-        let issuer = claims["iss"].as_str()?;
-        let user = now.provider(issuer)?.user(token).await;
+        let token = Token::read(token)?;
+        let provider = now.provider(token.issuer())?;
+        let (issuer, user) = (provider.authenticator.issuer.url.as_str(), provider.user(token).await);
         if let Err(why) = &user
             && let second = unix_now()
             && self.told_at.swap(second, Ordering::Relaxed) != second
@@ -115,12 +115,9 @@ pub(crate) async fn look_after(app: Arc<App>, file: PathBuf) {
     }
 }
 
-fn algorithms(names: &[String]) -> Result<Vec<Algorithm>, String> {
-    let named = |name: &String| {
-        let algorithm = name.parse().ok().filter(|_| !name.starts_with("HS"));
-        algorithm.ok_or_else(|| format!("{name:?} is no algorithm by which a provider signs"))
-    };
-    names.iter().map(named).collect()
+fn check_algorithms(names: &[String]) -> Result<(), String> {
+    let unknown = names.iter().find(|name| !ALGORITHMS.contains(&name.as_str()));
+    unknown.map_or(Ok(()), |name| Err(format!("{name:?} is no algorithm by which a provider signs")))
 }
 
 /// Source: `pkg/kubeapiserver/options/authentication.go` ToAuthenticationConfig.

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use apiserver_server::{Authentication, FrontProxy, OidcProvider, Providers, Webhook};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::Method;
 use http::request::Parts;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use p521::ecdsa::signature::Signer as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -42,6 +43,10 @@ fn fresh_key() -> EncodingKey {
     EncodingKey::from_ec_pem(rcgen::KeyPair::generate().expect("a key").serialize_pem().as_bytes()).expect("a key")
 }
 
+fn strong_key(byte: u8) -> p521::ecdsa::SigningKey {
+    p521::ecdsa::SigningKey::from_slice(&[[0].as_slice(), &[byte; 65]].concat()).expect("a key")
+}
+
 fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>, count: Arc<AtomicUsize>) -> String {
     let address = outside::serve(dir, move |asked, _| match asked.uri.path() {
         "/.well-known/openid-configuration" => {
@@ -53,7 +58,11 @@ fn provide(dir: &Path, key: Arc<Mutex<EncodingKey>>, count: Arc<AtomicUsize>) ->
             count.fetch_add(1, Ordering::SeqCst);
             let mut jwk = json!(Jwk::from_encoding_key(&key.lock(), Algorithm::ES256).expect("a key"));
             jwk["kid"] = "k1".into();
-            json!({"keys": [{"kty": "EC", "crv": "secp256k1", "x": "AA", "y": "AA"}, jwk]})
+            let point = p521::ecdsa::VerifyingKey::from(&strong_key(1)).to_encoded_point(false);
+            let [x, y] = [point.x(), point.y()].map(|it| URL_SAFE_NO_PAD.encode(it.expect("a coordinate")));
+            let strong = json!({"kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "k2", "x": x, "y": y});
+            let secret = json!({"kty": "oct", "kid": "k3", "k": "AA"});
+            json!({"keys": [{"kty": "EC", "crv": "secp256k1", "x": "AA", "y": "AA"}, jwk, strong, secret]})
         }
         "/echo" => {
             json!({"@text": asked.headers.get("authorization").map_or("", |shown| &shown.to_str().expect("text")[7..])})
@@ -143,6 +152,30 @@ fn a_provider_of_identities_is_believed_about_its_own() {
     for wrong in untimely.into_iter().chain([json!({"aud": "another"}), json!({"aud": null}), json!({"aud": 7})]) {
         assert_eq!(believer.code(&key, &wrong), 401, "{wrong}");
     }
+}
+
+#[test]
+fn a_token_is_signed_by_the_key_and_algorithm_that_it_names() {
+    let [by_flags, by_file] = [Believer::start(), Believer::by_file()];
+    let code = |believer: &Believer, header: Value, key: u8| {
+        let claims = json!({"iss": believer.issuer, "aud": "cluster", "exp": now() + 600, "name": "ann"});
+        let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature: p521::ecdsa::Signature = strong_key(key).sign(signed.as_bytes());
+        let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature.to_bytes()));
+        Caller::with_token(&believer.cluster, &token).get("/api").0
+    };
+    assert_eq!(code(&by_file, json!({"alg": "ES512", "kid": "k2"}), 1), 200);
+    assert_eq!(code(&by_file, json!({"alg": "ES512"}), 1), 200);
+    assert_eq!(code(&by_file, json!({"alg": "ES512"}), 2), 401);
+    assert_eq!(code(&by_file, json!({"alg": "ES512", "kid": "k1"}), 1), 401);
+    assert_eq!(code(&by_flags, json!({"alg": "ES512"}), 1), 401, "they name ES256 alone");
+    // Each is tried with keys of all families.
+    for algorithm in ["ES256", "ES384", "RS256", "PS512", "none"] {
+        assert_eq!(code(&by_file, json!({"alg": algorithm}), 1), 401, "{algorithm}");
+    }
+    let claims = json!({"iss": by_file.issuer, "aud": "cluster", "exp": now() + 600, "name": "ann"});
+    let forged = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &EncodingKey::from_secret(&[0]));
+    assert_eq!(Caller::with_token(&by_file.cluster, &forged.expect("signed")).get("/api").0, 401);
 }
 
 #[test]
