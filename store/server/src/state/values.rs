@@ -56,9 +56,9 @@ struct Segment {
 }
 
 impl Segment {
-    /// Whether what is left of it is worth less than its space.
+    /// Whether what is left of it is worth less than its space. Of one that was found at a start only the file tells what has gone.
     fn is_sparse(&self) -> bool {
-        self.left * 2 < self.bytes || self.left * 4 < self.file
+        self.left * 2 < self.bytes || self.left * 5 < self.file * 2
     }
 }
 

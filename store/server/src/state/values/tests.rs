@@ -202,6 +202,26 @@ fn a_segment_goes_though_it_loses_its_values_between_restarts() {
     member.check(&Vec::from_iter((0..40).map(|key| (key, key, if key < 28 { 10 } else { LARGE }))));
 }
 
+/// As after a kill between a collection and the moving of what it left: the segment is found with all that it has.
+#[test]
+fn a_segment_that_is_found_three_times_as_large_as_its_values_goes() {
+    let mut member = Member::new();
+    (0..40).for_each(|key| member.put(key, key, LARGE));
+    let (before, mut revision) = (member.segments(), 41);
+    // Never half of what it was found with; ten values are left of 32 MiB.
+    for keys in [0..14, 14..22] {
+        for key in keys {
+            member.put(key, key, 10);
+            revision += 1;
+        }
+        member.run(Request::Compact(CompactionRequest { revision, physical: false }));
+        member.collect();
+        member = Member::open(member.crashed());
+    }
+    member.collect();
+    assert_eq!(member.segments(), before[1..]);
+}
+
 /// Each flush is noted by RocksDB in some KiB.
 #[test]
 fn what_the_database_notes_of_itself_is_bounded() {
