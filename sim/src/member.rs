@@ -101,7 +101,7 @@ pub(crate) struct Running {
     log_queue: VecDeque<ToLog>,
     log_busy: bool,
     /// Of the batch that is being written: the last step, what leaves behind it, what is released then.
-    writing: (Option<u64>, Vec<Message>, Option<u64>),
+    writing: (Option<u64>, Vec<Message>, Option<(u64, u64)>),
     state_queue: VecDeque<ToState>,
     state_busy: bool,
     entries_since_flush: u64,

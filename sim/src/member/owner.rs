@@ -57,10 +57,10 @@ impl Running {
                 self.take_over_leases(shared);
                 self.answer_reads(shared);
             }
-            Input::Flushed(index) => {
-                let index = self.replica.compactable(index, &shared.limits.retention);
-                self.replica.compact_log(index);
-                self.give_log(ToLog::Release(index), shared);
+            Input::Flushed(flushed) => {
+                let unneeded = self.replica.compactable(flushed, &shared.limits.retention);
+                self.replica.compact_log(unneeded);
+                self.give_log(ToLog::Release { unneeded, flushed }, shared);
             }
             Input::Leases { granted, ended, checkpoints } => {
                 let now = self.now_ms(shared);

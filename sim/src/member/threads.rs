@@ -22,7 +22,7 @@ use crate::world::Shared;
 pub(crate) enum ToLog {
     Step { number: u64, persist: Persist, after: Vec<Message> },
     Reset { number: u64, index: u64, term: u64, hard_state: HardState, after: Vec<Message> },
-    Release(u64),
+    Release { unneeded: u64, flushed: u64 },
 }
 
 /// What the state thread is given.
@@ -58,7 +58,7 @@ impl Running {
                     last = Some(number);
                     messages.extend(after);
                 }
-                ToLog::Release(index) => release = Some(index),
+                ToLog::Release { unneeded, flushed } => release = Some((unneeded, flushed)),
             }
         }
         if last.is_some() && fault.is_none() {
@@ -111,8 +111,9 @@ impl Running {
         if let Some(number) = last.filter(|_| shared.mutant != Some(Mutant::ReplyBeforeSync)) {
             self.tell(Input::Persisted(number), shared);
         }
-        if let Some(index) = release
-            && let Err(fault) = self.wal.release(index)
+        // A write that is more than twice a segment's size makes one to shed.
+        if let Some((unneeded, flushed)) = release
+            && let Err(fault) = self.wal.release(unneeded).and_then(|()| self.wal.shed(flushed))
         {
             self.tell(Input::Failed(fault), shared);
         }
