@@ -23,12 +23,12 @@ use crate::quantity::Quantity;
 use crate::schema::{Element, Shape, TypeId};
 use crate::time;
 use tree::Room;
-pub use tree::TooBranched;
+pub use tree::{BRANCHES_MAX, FULL_OBJECT, TooBranched, branches};
 
 /// Of a name in a path that is told, which all that is below it repeats: as long as a label's key may be.
 pub const NAME_CHARS_MAX: usize = 317;
 /// Parts of an object that have a type of their own. The store takes fewer; and each, though empty, gets a kilobyte of defaults.
-const PARTS_MAX: usize = 1 << 17;
+const PARTS_MAX: usize = BRANCHES_MAX / FULL_OBJECT;
 
 /// What becomes of unknown and duplicate fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,6 +10,7 @@ use json_patch::jsonptr::{Pointer, PointerBuf, Token};
 use json_patch::{AddOperation, MoveOperation, PatchOperation, RemoveOperation};
 use serde_json::Value;
 
+use crate::decode::branches;
 use crate::status::Status;
 
 /// Operations a JSON patch may hold, as in Kubernetes.
@@ -18,6 +19,8 @@ const OPERATIONS_MAX: usize = 10_000;
 const NESTING_MAX: usize = 127;
 /// What a JSON patch may copy in all: as much as a request may bring. Copies of copies would grow without a bound.
 const COPIED_BYTES_MAX: usize = 3 << 20;
+/// And so many [`branches`] more than the object had: a request that is small, for an object that is small, takes no turn.
+const COPIED_BRANCHES_MAX: usize = 1 << 15;
 /// Values that a JSON patch may move in all, to another place or aside within their list: a second's work.
 const MOVED_MAX: usize = 100_000_000;
 
@@ -72,10 +75,16 @@ pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
         serde_json::from_value(steps.into()).map_err(|e| PatchError::Rejected(e.to_string()))?;
     // On a copy: the library's own undoing panics after some patches that move what they moved already.
     let mut changed = object.clone();
-    let (mut copied, mut moved) = (0, 0);
+    let (mut copied, mut moved, mut room) = (0, 0, None);
     for operation in patch.0 {
         let Some(operation) = &as_go_reads(&changed, operation)? else { continue };
         copied += bounded(&changed, operation, copied)?;
+        if let PatchOperation::Copy(copy) = operation {
+            let room: &mut usize = room.get_or_insert_with(|| COPIED_BRANCHES_MAX + branches(object));
+            let left = room.checked_sub(changed.pointer(copy.from.as_str()).map_or(0, branches));
+            *room =
+                left.ok_or_else(|| PatchError::Rejected("it copies too many objects; send it in parts".to_owned()))?;
+        }
         moved += moves(&changed, operation);
         if moved > MOVED_MAX {
             return Err(PatchError::Rejected(format!("a patch may move {MOVED_MAX} values; send it in parts")));

@@ -24,7 +24,7 @@ fn a_small_document_does_not_become_a_large_one() {
     assert!(refusal.to_string().contains("excessive aliasing"), "{refusal}");
 
     let empty = format!(r#"{{"spec":{{"containers":[{}{{}}]}}}}"#, "{},".repeat(PARTS_MAX));
-    check_json(POD, &empty, Validation::Ignore, expect!["error: an object may have 131072 objects in it"]);
+    check_json(POD, &empty, Validation::Ignore, expect!["error: an object may have 65536 objects in it"]);
 
     let repeated = format!(r#"{{"{}":{{"a":1,"a":2}}}}"#, "x".repeat(100_000));
     let told = json(repeated.as_bytes(), None, Validation::Warn).expect("an object").warnings;
@@ -34,8 +34,8 @@ fn a_small_document_does_not_become_a_large_one() {
 /// Its parts are counted only once it is a tree, and those of a patch or a custom object never.
 #[test]
 fn no_encoding_makes_a_tree_of_any_size() {
-    for (objects, is_refused) in [(tree::BRANCHES_MAX - 10, false), (tree::BRANCHES_MAX, true)] {
-        let some = |count| Value::from(vec![serde_json::json!({}); count]);
+    for (objects, is_refused) in [(BRANCHES_MAX / FULL_OBJECT - 10, false), (BRANCHES_MAX / FULL_OBJECT, true)] {
+        let some = |count| Value::from(vec![serde_json::json!({"uid": "u"}); count]);
         let text = some(objects).to_string();
         // Half of them are messages, and half JSON within one.
         let metadata = serde_json::json!({"ownerReferences": some(objects / 2)});
@@ -50,6 +50,7 @@ fn no_encoding_makes_a_tree_of_any_size() {
         ];
         let are_told = faults.each_ref().map(|fault| Some(fault.as_ref()?.contains(&TooBranched.to_string())));
         assert_eq!(are_told, [is_refused.then_some(true); 4], "{faults:?}");
+        assert_eq!(branches(&revision) > BRANCHES_MAX, is_refused);
     }
 }
 

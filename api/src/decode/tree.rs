@@ -18,16 +18,31 @@ const DUPLICATES_MAX: usize = 100;
 /// What YAML may come to when its aliases are followed, in bytes of JSON roughly: more than a request may bring.
 const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
-/// Objects and lists of a document. Four bytes make an object that takes 700, so this keeps a request's tree within 200 MB; what the
-/// store takes has fewer, unless it is made of little else.
-pub(crate) const BRANCHES_MAX: usize = 1 << 18;
+/// Objects and lists of a document, where an object with members counts as [`FULL_OBJECT`]. Five bytes make one that takes 700, so this
+/// keeps a tree within 50 MB, of which a write holds several; what the store takes has fewer, unless it is made of little else.
+pub const BRANCHES_MAX: usize = 1 << 18;
+/// An empty object takes no memory of its own, and `managedFields` have one for each field.
+pub const FULL_OBJECT: usize = 4;
+
+/// What a tree counts as against [`BRANCHES_MAX`].
+#[must_use]
+pub fn branches(tree: &Value) -> usize {
+    match tree {
+        Value::Object(map) if !map.is_empty() => FULL_OBJECT + map.values().map(branches).sum::<usize>(),
+        Value::Object(_) => 1,
+        Value::Array(list) => 1 + list.iter().map(branches).sum::<usize>(),
+        _ => 0,
+    }
+}
 
 /// How many objects and lists a document may have yet, in whichever encodings its parts are.
 pub(crate) struct Room(Cell<usize>);
 
 /// A document has more objects and lists than there is room for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a request may have {BRANCHES_MAX} objects and lists in it")]
+#[error(
+    "a request may have {BRANCHES_MAX} objects and lists in it, where an object with members counts as {FULL_OBJECT}"
+)]
 pub struct TooBranched;
 
 impl Room {
@@ -43,6 +58,11 @@ impl Room {
     pub(crate) fn take(&self) -> Result<(), TooBranched> {
         self.0.set(self.0.get().checked_sub(1).ok_or(TooBranched)?);
         Ok(())
+    }
+
+    /// For the members of an object that was taken already.
+    pub(crate) fn take_members(&self) -> Result<(), TooBranched> {
+        (1..FULL_OBJECT).try_for_each(|_| self.take())
     }
 }
 
@@ -233,6 +253,9 @@ impl<'de> Visitor<'de> for Seed<'_> {
         while let Some(Key(key)) = access.next_key()? {
             if key.starts_with(RESERVED) {
                 return Err(A::Error::custom(format_args!("no key may begin with {RESERVED}")));
+            }
+            if map.is_empty() {
+                self.0.room.take_members().map_err(A::Error::custom)?;
             }
             self.0.expand::<A::Error>(4 + key.len())?;
             if map.contains_key(&*key) {

@@ -299,3 +299,14 @@ fn a_patch_of_too_many_operations_is_too_large() {
     };
     assert_eq!([OPERATIONS_MAX, OPERATIONS_MAX + 1].map(code), [Ok(()), Err(413)]);
 }
+
+/// Each copy doubles the list: nine make 190 KB of JSON, and 20 MB of a tree.
+#[test]
+fn a_small_patch_does_not_copy_a_small_object_into_a_large_one() {
+    let patched = |objects: usize, copies: usize| {
+        let patch = Value::from(vec![json!({"op": "copy", "from": "/a", "path": "/a/-"}); copies]);
+        json_patch(&mut json!({"a": vec![json!({"": 0}); objects]}), patch.to_string().as_bytes())
+    };
+    assert_eq!([patched(50, 7), patched(50_000, 1)], [Ok(()), Ok(())]);
+    assert!(patched(50, 9).is_err_and(|why| why.to_string().contains("too many objects")));
+}

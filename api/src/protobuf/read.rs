@@ -88,11 +88,20 @@ pub(super) fn document(ty: TypeId, bytes: &[u8]) -> Result<Map<String, Value>, P
     message(ty, bytes, Within { depth: 0, room: &Room::of_request() })
 }
 
-fn message(ty: TypeId, bytes: &[u8], Within { depth, room }: Within<'_>) -> Result<Map<String, Value>, ProtobufError> {
+fn message(ty: TypeId, bytes: &[u8], within: Within<'_>) -> Result<Map<String, Value>, ProtobufError> {
+    within.room.take()?;
+    let out = members(ty, bytes, within)?;
+    if !out.is_empty() {
+        within.room.take_members()?;
+    }
+    Ok(out)
+}
+
+/// Those of a message that is embedded are no object of their own.
+fn members(ty: TypeId, bytes: &[u8], Within { depth, room }: Within<'_>) -> Result<Map<String, Value>, ProtobufError> {
     if depth > DEPTH_MAX {
         return Err(ProtobufError::Depth);
     }
-    room.take()?;
     let within = Within { depth: depth + 1, room };
     let mut out = Map::new();
     let mut reader = Reader::new(bytes);
@@ -101,7 +110,7 @@ fn message(ty: TypeId, bytes: &[u8], Within { depth, room }: Within<'_>) -> Resu
             None => reader.skip(wire)?,
             Some(Wire::Embedded(_, inner)) => {
                 expect(wire, 2, tag)?;
-                out.extend(message(inner, reader.bytes()?, within)?);
+                out.extend(members(inner, reader.bytes()?, within)?);
             }
             Some(Wire::Field(index)) => {
                 let field = &ty.fields()[usize::from(index)];
@@ -170,6 +179,9 @@ fn read_field(
                 return Err(ProtobufError::Value(field.name.to_owned()));
             }
             if let Value::Object(map) = branch(out, name, Value::Object(Map::new()), within)? {
+                if map.is_empty() {
+                    within.room.take_members()?;
+                }
                 map.insert(key, value);
             }
         }

@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use crate::{meta, sparse};
 use api::cursor::Cursor;
+use api::decode::{BRANCHES_MAX, FULL_OBJECT};
 use api::raw::RESERVED;
 use bytes::{BufMut, Bytes};
 use memchr::memmem;
@@ -104,6 +105,25 @@ pub fn objection(json: &[u8]) -> Option<String> {
         }
     }
     None
+}
+
+/// Whether JSON has more objects and lists than a request may bring: patches could add up to that, and nobody could put it back.
+pub fn is_too_branched(json: &[u8]) -> bool {
+    // None takes fewer bytes than it counts as.
+    if json.len() <= BRANCHES_MAX {
+        return false;
+    }
+    let (mut branches, mut rest) = (0, json);
+    while let [byte, behind @ ..] = rest {
+        let token = if *byte == b'"' { Cursor::new(rest).skip().map_or(1, <[u8]>::len) } else { 1 };
+        branches += match (byte, behind) {
+            (b'{', [b'}', ..]) | (b'[', _) => 1,
+            (b'{', _) => FULL_OBJECT,
+            _ => 0,
+        };
+        rest = &rest[token..];
+    }
+    branches > BRANCHES_MAX
 }
 
 /// Decodes stored bytes and puts the resourceVersion in.
@@ -250,6 +270,16 @@ mod tests {
         let nested = |levels| (0..levels).fold(json!("{["), |inner, _| json!({"]}\"\\": inner})).to_string();
         assert_eq!(objection(nested(NESTING_MAX).as_bytes()), None);
         assert!(objection(nested(NESTING_MAX + 1).as_bytes()).is_some());
+    }
+
+    #[test]
+    fn what_is_stored_is_counted_as_a_request_is() {
+        for (more, is_refused) in [(json!([[], {}]), false), (json!([[], {}, []]), true)] {
+            let mut all = vec![json!({"{[\"": "{["}); BRANCHES_MAX / FULL_OBJECT - 1];
+            all.push(more);
+            let text = Value::from(all).to_string().into_bytes();
+            assert_eq!([is_too_branched(&text), api::decode::value(&text).is_err()], [is_refused; 2]);
+        }
     }
 
     #[test]

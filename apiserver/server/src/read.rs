@@ -39,7 +39,7 @@ pub(crate) fn storage_status(error: StorageError) -> Status {
         StorageError::Future => Status::timeout("Too large resource version", 1),
         // kube-apiserver passes etcd's words on with 500, so they are all that its clients can tell this by.
         StorageError::TooLarge => Status::request_entity_too_large(
-            "the object is larger than the store takes (etcdserver: request is too large)",
+            "the object is larger than the store takes, or has too many objects in it (etcdserver: request is too large)",
         ),
         StorageError::Unavailable(why) => {
             Status::service_unavailable(format!("the store can't be reached: {why}")).retry_after(1)

@@ -325,10 +325,13 @@ impl Storage {
     }
 
     async fn commit(&self, mut write: Write, again: impl FnMut(&mut Change)) -> Result<i64, StorageError> {
-        if let Change::Put { value, .. } = &write.change
-            && let Some(why) = apiserver_core::stored::objection(value)
-        {
-            return Err(StorageError::Unreadable(why));
+        if let Change::Put { value, .. } = &write.change {
+            if let Some(why) = apiserver_core::stored::objection(value) {
+                return Err(StorageError::Unreadable(why));
+            }
+            if apiserver_core::stored::is_too_branched(value) {
+                return Err(StorageError::TooLarge);
+            }
         }
         // They are quotas. What takes of them does so first, and what gives back last, so that a failure leaves no room that isn't there.
         let mut aside = transaction::set_aside(&mut write.together);

@@ -22,7 +22,7 @@ pub(crate) enum StorageError {
     /// The revision asked for has not been reached.
     #[error("the revision asked for is in the future")]
     Future,
-    /// The store refuses so large a request.
+    /// The store refuses so large a request, or the object is [too branched](apiserver_core::stored::is_too_branched).
     #[error("the object is too large for the store")]
     TooLarge,
     /// The store has reached its quota, and takes deletions alone.
