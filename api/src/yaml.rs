@@ -3,6 +3,7 @@
 //! Source: yaml.org/type/bool.html, int.html, float.html, timestamp.html, merge.html and value.html.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::io;
 
 use serde_json::Value;
 
@@ -33,13 +34,38 @@ fn is_ambiguous(text: &str) -> bool {
     is_time || is_decimal || unsigned.strip_prefix('0').is_some_and(has_radix)
 }
 
+/// Of a document. Each line repeats its depth, so it may be a hundred times as long as its JSON.
+const BYTES_MAX: usize = 32 << 20;
+
+/// A tree makes too long a document.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("an object is larger than {BYTES_MAX} bytes as YAML; ask for JSON")]
+pub struct TooLong;
+
+/// Takes [`BYTES_MAX`].
+struct Bounded(Vec<u8>);
+
+impl io::Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > BYTES_MAX { Err(io::Error::other(TooLong)) } else { self.0.write(bytes) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// The tree as a document that means the same in both versions.
-#[must_use]
-pub fn to_string(tree: &Value) -> String {
+///
+/// # Errors
+/// See [`TooLong`].
+pub fn to_string(tree: &Value) -> Result<String, TooLong> {
     // The library can't be told to quote, but does so with what looks like a comment. No tree holds its own hash.
     let mark = format!("#{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(tree));
-    // A tree of JSON values has string keys and plain scalars: all of it is YAML.
-    serde_norway::to_string(&marked(tree, &mark)).unwrap_or_default().replace(&mark, "")
+    let mut text = Bounded(Vec::new());
+    // A tree of JSON values has string keys and plain scalars: all of it is YAML, and only writing can fail.
+    serde_norway::to_writer(&mut text, &marked(tree, &mark)).map_err(|_| TooLong)?;
+    Ok(String::from_utf8_lossy(&text.0).replace(&mark, ""))
 }
 
 /// With a mark before each text that needs quotes in 1.1.
@@ -61,6 +87,10 @@ mod tests {
 
     use super::*;
     use crate::decode::{self, Validation};
+
+    fn written(tree: &Value) -> String {
+        to_string(tree).expect("short")
+    }
 
     fn read(text: &str) -> Value {
         decode::yaml(text.as_bytes(), None, Validation::Strict).expect("YAML").object
@@ -87,17 +117,23 @@ mod tests {
             "=",
             "<<",
         ] {
-            assert_eq!(to_string(&json!({text: text})), format!("'{text}': '{text}'\n"));
+            assert_eq!(written(&json!({text: text})), format!("'{text}': '{text}'\n"));
         }
         for text in ["10.0.0.1", "1.2.3", "128Mi", "91a5ffe2-b61f-47a4-8b8d-f8e67b983f44", "0xyz", "-v"] {
-            assert_eq!(to_string(&json!(text)), format!("{text}\n"));
+            assert_eq!(written(&json!(text)), format!("{text}\n"));
         }
     }
 
     #[test]
     fn texts_that_are_written_stay_texts() {
         let tree = json!({"a": ["no", "1_000", "7", 7, "say\nno"], "on": "maybe"});
-        assert_eq!(read(&to_string(&tree)), tree);
-        assert!(to_string(&tree).ends_with("'on': maybe\n"));
+        assert_eq!(read(&written(&tree)), tree);
+        assert!(written(&tree).ends_with("'on': maybe\n"));
+    }
+
+    #[test]
+    fn what_lies_deep_is_not_indented_without_a_bound() {
+        let deep = (0..100).fold(json!("a\n".repeat(200_000)), |inner, _| json!({"a": inner}));
+        assert_eq!(to_string(&deep).map(|text| text.len()), Err(TooLong));
     }
 }

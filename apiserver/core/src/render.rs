@@ -133,14 +133,18 @@ fn message_type(resource: &Resource, shape: Shape) -> Option<TypeId> {
 /// Encodes a tree. JSON is a line, as Go's encoder writes it: scripts count and join them.
 ///
 /// # Errors
-/// 406 if the tree's kind has no protobuf form.
+/// 406 if the tree's kind has no protobuf form, or it is too large as YAML.
 pub fn encode(encoding: Encoding, tree: &Value) -> Result<Rendered, Status> {
     let body = match encoding {
         Encoding::Json => json_line(tree),
-        Encoding::Yaml => api::yaml::to_string(tree).into_bytes(),
+        Encoding::Yaml => yaml(tree)?.into_bytes(),
         Encoding::Protobuf => protobuf(tree)?,
     };
     Ok(Rendered { content_type: encoding.media_type().to_owned(), body: body.into() })
+}
+
+fn yaml(tree: &Value) -> Result<String, Status> {
+    api::yaml::to_string(tree).map_err(|why| Status::not_acceptable(why.to_string()))
 }
 
 fn json_line(tree: &Value) -> Vec<u8> {

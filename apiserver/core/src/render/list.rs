@@ -144,7 +144,7 @@ impl List {
             Encoding::Yaml if self.bytes() > YAML_BYTES_MAX => {
                 return Err(Status::not_acceptable("the list is too large as YAML; ask for JSON, or for pages"));
             }
-            Encoding::Yaml => self.items.put_slice(api::yaml::to_string(&vec![item].into()).as_bytes()),
+            Encoding::Yaml => self.items.put_slice(super::yaml(&vec![item].into())?.as_bytes()),
             Encoding::Protobuf => {
                 let message = protobuf::encode(self.item_type()?, &item).map_err(Status::internal)?;
                 protobuf::write_item(&mut self.items, |out| out.put_slice(&message));
@@ -210,10 +210,9 @@ impl List {
                 open.pop();
                 [format!("{open},\"{field}\":[").into(), "]}\n".into()]
             }
-            Encoding::Yaml => [
-                format!("{}{field}:\n", api::yaml::to_string(&head)).into(),
-                if self.is_empty { "  []\n" } else { "" }.into(),
-            ],
+            Encoding::Yaml => {
+                [format!("{}{field}:\n", super::yaml(&head)?).into(), if self.is_empty { "  []\n" } else { "" }.into()]
+            }
             Encoding::Protobuf => {
                 let without_items = super::protobuf(&head)?;
                 let protobuf::Envelope { api_version, kind, raw } =
