@@ -2,6 +2,7 @@
 //!
 //! Source: `apiextensions-apiserver/pkg/registry/customresource/tableconvertor`.
 
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
@@ -19,6 +20,9 @@ type Parsed = Option<Arc<JsonPath>>;
 /// Paths by their text. All go when they are too many.
 static PARSED: LazyLock<RwLock<HashMap<&str, Parsed>>> = LazyLock::new(RwLock::default);
 const PARSED_MAX: usize = 1024;
+/// A row's texts may take so much, and so many times their object's JSON: all columns could show the same megabyte.
+const ROW_BYTES: usize = 4 << 10;
+const SHOWN_TIMES_MAX: usize = 4;
 
 /// The columns, name first; age if the definition has none of its own.
 pub(super) fn definitions(columns: &[Column]) -> Value {
@@ -43,7 +47,13 @@ pub(super) fn cells(columns: &[Column], object: &Value, now: i64) -> Vec<Value> 
     if columns.is_empty() {
         cells.push(cells::since(meta::field(object, "creationTimestamp"), now).into());
     }
-    cells.extend(columns.iter().map(|column| cell(column, object, now)));
+    let (mut bytes, bytes_max) = (0, LazyCell::new(|| ROW_BYTES + SHOWN_TIMES_MAX * object.to_string().len()));
+    for column in columns {
+        let is_full = bytes > ROW_BYTES && bytes > *bytes_max;
+        let cell = if is_full { Value::Null } else { cell(column, object, now) };
+        bytes += cell.as_str().map_or(0, str::len);
+        cells.push(cell);
+    }
     cells
 }
 
@@ -79,16 +89,45 @@ fn parsed(text: &'static str) -> Parsed {
     if let Some(known) = PARSED.read().get(text) {
         return known.clone();
     }
-    // The parser descends for each bracket, until the stack overflows; unions and descents multiply what is found.
-    let is_modest =
-        text.matches(['(', '[']).count() <= 16 && text.matches(',').count() <= 8 && text.matches("..").count() <= 1;
-    let path = is_modest.then(|| JsonPath::parse(&standard(text)).ok()).flatten().map(Arc::new);
+    let path = Some(standard(text)).filter(|path| is_modest(path)).and_then(|path| JsonPath::parse(&path).ok());
+    let path = path.map(Arc::new);
     let mut all = PARSED.write();
     if all.len() >= PARSED_MAX {
         all.clear();
     }
     all.insert(text, path.clone());
     path
+}
+
+/// Whether following a [`standard`] path takes little more than a look at the object. Unions and descents multiply what is found; a
+/// filter within a filter, or one that begins at the root again, multiplies what is looked at. Kubernetes has neither of these two.
+fn is_modest(path: &str) -> bool {
+    let signs = without_quoted(path);
+    let mut depth = 0_usize;
+    let is_flat = signs.chars().all(|sign| {
+        match sign {
+            '[' | '(' => depth += 1,
+            ']' | ')' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        // The parser descends for each bracket, until the stack overflows.
+        depth <= 16 && (sign != '?' || depth == 1)
+    });
+    let most = [("$", 1), ("..", 1), (",", 3), ("@", 8), ("&&", 8), ("||", 8), ("[", 64), ("(", 16)];
+    is_flat && most.into_iter().all(|(sign, most)| signs.matches(sign).count() <= most)
+}
+
+fn without_quoted(path: &str) -> String {
+    let (mut signs, mut chars, mut quote) = (String::new(), path.chars(), None);
+    while let Some(char) = chars.next() {
+        match (quote, char) {
+            (None, '"' | '\'') => quote = Some(char),
+            (None, _) => signs.push(char),
+            (Some(_), '\\') => _ = chars.next(),
+            (Some(open), _) => quote = quote.filter(|_| open != char),
+        }
+    }
+    signs
 }
 
 /// kubectl's JSONPath in the form of RFC 9535: it begins at the root, and names stand in brackets, where they may have any letters.
@@ -168,5 +207,26 @@ mod tests {
         assert_eq!(shown(".metadata.creationTimestamp", "date"), "60s");
         assert_eq!(shown(".spec.nothing", "string"), Value::Null);
         assert_eq!(cells(&[], &object, 1_800_000_060), ["b", "60s"]);
+    }
+
+    #[test]
+    fn no_path_is_followed_that_multiplies_the_work() {
+        let deep = format!(".l[?{}@{}]", "(".repeat(50), ")".repeat(50));
+        let costly =
+            [".l[?($.l[*])]", ".l[?(@[?(@)])]", r#".l[?(@=="\"" || $.l)]"#, ".l[*,*][*,*][*,*][*,*]", "..a..b", &deep];
+        assert_eq!(costly.map(|path| is_modest(&standard(path))), [false; 6]);
+        let usual = [r#".l[?(@.a=="$,,,,?")].m[?(@.b != '..')].c"#, ".l[0,1]..a"];
+        assert_eq!(usual.map(|path| parsed(path).is_some()), [true; 2]);
+    }
+
+    #[test]
+    fn a_row_does_not_show_its_object_a_hundred_times() {
+        let column = || Column { name: "", ty: "string", format: "", description: "", priority: 0, path: ".text" };
+        let columns = Vec::from_iter((0..100).map(|_| column()));
+        let shown = |bytes: usize| {
+            let row = cells(&columns, &json!({"text": "a".repeat(bytes)}), 0);
+            (row.len(), row[1..].iter().filter(|cell| cell.is_string()).count())
+        };
+        assert_eq!([shown(40), shown(100_000)], [(101, 100), (101, 5)]);
     }
 }
