@@ -22,6 +22,9 @@ const FAST_BYTES_MAX: usize = 1 << 20;
 const BYTES_MAX: usize = 32 << 20;
 /// What a fast one remembers of its searches.
 const SEARCH_BYTES: usize = 256 << 10;
+/// Of the automata that belong together: some seconds of compiling.
+const TOGETHER_BYTES_MAX: usize = 128 << 20;
+const TOO_LARGE: &str = "error parsing regexp: expression too large";
 
 /// A pattern that is ready to match.
 ///
@@ -33,20 +36,31 @@ pub fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     }
     if pattern.len() > TEXT_BYTES_MAX || [r"\p", r"\P"].iter().any(|class| pattern.matches(class).count() > CLASSES_MAX)
     {
-        return Err("error parsing regexp: expression too large".to_owned());
+        return Err(TOO_LARGE.to_owned());
     }
     let (text, plain) = (translated(pattern), Config::new().which_captures(WhichCaptures::Implicit).dfa(false));
     let fast = plain.clone().nfa_size_limit(Some(FAST_BYTES_MAX)).hybrid_cache_capacity(SEARCH_BYTES);
     let large = plain.nfa_size_limit(Some(BYTES_MAX)).hybrid(false).onepass(false);
     let build = |config| {
         let built = Regex::builder().configure(config).build(&text);
-        built.map_err(|error| {
-            error.syntax_error().map_or("error parsing regexp: expression too large".to_owned(), ToString::to_string)
-        })
+        built.map_err(|error| error.syntax_error().map_or(TOO_LARGE.to_owned(), ToString::to_string))
     };
     let regex = build(fast).or_else(|_| build(large))?;
     let bytes = regex.memory_usage() + SEARCH_BYTES;
     Ok(KNOWN.keep(pattern, regex, bytes))
+}
+
+/// Whether different patterns can be compiled, and kept, together. It stops compiling once it knows that they can't.
+pub fn fit_together<'a>(patterns: impl IntoIterator<Item = &'a str>) -> bool {
+    let mut bytes = 0;
+    patterns.into_iter().all(|pattern| {
+        bytes += match compile(pattern) {
+            Ok(regex) => regex.memory_usage(),
+            Err(why) if why == TOO_LARGE => BYTES_MAX,
+            Err(_) => 0,
+        };
+        bytes <= TOGETHER_BYTES_MAX
+    })
 }
 
 impl Meter {

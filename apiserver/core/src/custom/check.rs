@@ -2,6 +2,7 @@
 //!
 //! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/{validation,schema/listtype}`.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use api::status::Cause;
@@ -13,9 +14,24 @@ use crate::kinds;
 use crate::lifecycle::Part;
 use crate::meta::{items, text};
 
+/// What a check may take, in steps of some three nanoseconds. Kubernetes has no bound, but each of a list's values is held against each
+/// of a schema's branches, and both may be a hundred thousand.
+const STEPS_MAX: usize = 1 << 28;
+/// Of holding a value against a schema, whatever they are.
+const LOOK_STEPS: usize = 32;
+/// Bytes that are compared or copied in a step.
+const STEP_BYTES: usize = 8;
+
 /// What is wrong with a value at a path. What is as it was in `old` may stay so, whatever the schema has become (KEP-4008).
 pub(super) fn faults(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Vec<Cause> {
-    Checker::of(schema, value, old, path).causes.found
+    let steps = Cell::new(0);
+    let mut checker = Checker::new(&steps);
+    checker.value(schema, value, old, path);
+    if steps.get() > STEPS_MAX {
+        // What was found may be wrong: a branch that wasn't looked at passes.
+        return vec![Cause::worded("<nil>", "Forbidden: it takes too long to check the object; simplify its schema")];
+    }
+    checker.causes.found
 }
 
 /// What is wrong with an object of which a part is written. Source: `apiextensions-apiserver/pkg/registry/customresource`.
@@ -76,11 +92,12 @@ impl Faults {
     }
 }
 
-#[derive(Default)]
-struct Checker {
+struct Checker<'a> {
     causes: Faults,
     /// How many values were held against a schema.
     looks: usize,
+    /// Those that it has taken, together with the checkers of all branches.
+    steps: &'a Cell<usize>,
 }
 
 fn type_of(value: &Value) -> &'static str {
@@ -95,6 +112,21 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
+/// Of a look, but for what lies within the value or the schema's branches.
+fn steps(schema: &Value, value: &Value, path: &str) -> usize {
+    let count = |keyword: &str| schema[keyword].as_array().map_or(0, Vec::len);
+    let own = match value {
+        // A name is looked up, and a path made of it.
+        Value::Object(map) => (map.len() + count("required")) * (STEP_BYTES + path.len() / STEP_BYTES),
+        // A pattern that has many ways to go on takes longer.
+        Value::String(text) => text.len(),
+        _ => 0,
+    };
+    let listed = Some(count("enum")).filter(|count| *count > 0);
+    let compared = listed.map_or(0, |count| count * (1 + schema::bytes(value) / STEP_BYTES));
+    LOOK_STEPS + path.len() / STEP_BYTES + own + compared
+}
+
 fn number(schema: &Value, name: &str) -> Option<f64> {
     schema.get(name).and_then(Value::as_f64)
 }
@@ -103,11 +135,15 @@ fn count(schema: &Value, name: &str) -> Option<usize> {
     schema.get(name).and_then(Value::as_u64).and_then(|n| usize::try_from(n).ok())
 }
 
-impl Checker {
-    fn of(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Self {
-        let mut checker = Self::default();
-        checker.value(schema, value, old, path);
-        checker
+impl<'a> Checker<'a> {
+    fn new(steps: &'a Cell<usize>) -> Self {
+        Self { causes: Faults::default(), looks: 0, steps }
+    }
+
+    /// Whether so many more may be taken.
+    fn spend(&self, steps: usize) -> bool {
+        self.steps.set(self.steps.get().saturating_add(steps));
+        self.steps.get() <= STEPS_MAX
     }
 
     fn join(&mut self, other: Self) {
@@ -117,6 +153,7 @@ impl Checker {
 
     fn tell(&mut self, reason: &'static str, path: &str, message: String) {
         let path = if path.is_empty() { "<nil>" } else { path };
+        self.spend(LOOK_STEPS + message.len() / 2);
         self.causes.extend([Cause::new(reason, path, message)]);
     }
 
@@ -126,7 +163,8 @@ impl Checker {
     }
 
     fn value(&mut self, schema: &Value, value: &Value, old: Option<&Value>, path: &str) {
-        if self.causes.is_full() || schema::is_unchanged(schema, value, old) {
+        if self.causes.is_full() || schema::is_unchanged(schema, value, old) || !self.spend(steps(schema, value, path))
+        {
             return;
         }
         self.looks += 1;
@@ -215,7 +253,10 @@ impl Checker {
         }
         self.distinct(schema, list, path);
         let Some(items) = schema.get("items") else { return };
-        for (index, (inner, old)) in with_past(schema, list, old).enumerate() {
+        let steps = self.steps;
+        for (index, (inner, old)) in with_past(schema, list, old).enumerate().take_while(|_| steps.get() <= STEPS_MAX) {
+            // Also for one that isn't looked at.
+            self.spend(1 + path.len() / STEP_BYTES);
             self.value(items, inner, old, &format!("{path}[{index}]"));
         }
     }
@@ -301,8 +342,12 @@ impl Checker {
             let Some(branches) = schema.get(junctor) else { continue };
             let branches = branches.as_array().map_or(std::slice::from_ref(branches), Vec::as_slice);
             // One at a time: each may quote a megabyte.
-            let (mut failed, mut told) = (0, Self::default());
-            let checked = branches.iter().map(|branch| Self::of(branch, value, None, path));
+            let (mut failed, mut told, steps) = (0, Self::new(self.steps), self.steps);
+            let checked = branches.iter().take_while(|_| steps.get() <= STEPS_MAX).map(|branch| {
+                let mut checker = Self::new(steps);
+                checker.value(branch, value, None, path);
+                checker
+            });
             for branch in checked.filter(|branch| !branch.causes.found.is_empty()) {
                 failed += 1;
                 if junctor == "allOf" {

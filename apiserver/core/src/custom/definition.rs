@@ -267,6 +267,11 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
         let why = format!("Invalid value: {stored}: must have the storage version {name}");
         causes.push(Cause::worded("status.storedVersions", why));
     }
+    let patterns = schema::all_of(&definition["spec"]).filter_map(|part| part["pattern"].as_str());
+    if !expressions::pattern::fit_together(HashSet::<_>::from_iter(patterns)) {
+        return causes
+            .push(Cause::worded("spec.versions", "Forbidden: the patterns of its schemas are too large together"));
+    }
     // What all versions have alike is the definition's own in the first form that Kubernetes had of it, which it blames.
     let mut alike = vec!["additionalPrinterColumns", "subresources", "selectableFields", "schema"];
     alike.retain(|field| versions.iter().all(|other| other[field] == versions[0][field]));

@@ -14,6 +14,8 @@ use crate::meta::{items, text};
 pub(super) const MAP_TYPE: &str = "x-kubernetes-map-type";
 pub(super) const LIST_TYPE: &str = "x-kubernetes-list-type";
 pub(super) const KEYS: &str = "x-kubernetes-list-map-keys";
+/// Of the names and defaults of a list's keys. Who owns an element is told by all of them, however few bytes that has itself.
+const KEYS_BYTES_MAX: usize = 512;
 /// What JSON Schema has and Kubernetes hasn't.
 const FOREIGN: [&str; 6] = ["$ref", "id", "additionalItems", "definitions", "dependencies", "patternProperties"];
 
@@ -226,6 +228,10 @@ impl Blamed<'_> {
         let listed = items(&self.schema[KEYS], "");
         let [keys, required] =
             [listed, items(element, "/required")].map(|all| BTreeSet::from_iter(all.iter().filter_map(Value::as_str)));
+        let bytes = |key: &&str| key.len() + schema::bytes(&element["properties"][*key]["default"]);
+        if keys.iter().map(bytes).sum::<usize>() > KEYS_BYTES_MAX {
+            self.forbidden(KEYS, &format!("may have {KEYS_BYTES_MAX} bytes together with their defaults"));
+        }
         if keys.len() < listed.len() {
             self.invalid(KEYS, "must not contain duplicate entries");
         }

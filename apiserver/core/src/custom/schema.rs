@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use api::decode::{self, DecodeError, NAME_CHARS_MAX, Validation};
+use api::decode::{self, BRANCHES_MAX, DecodeError, FULL_OBJECT, NAME_CHARS_MAX, Validation};
 pub(crate) use expressions::schema::{EITHER, EMBEDDED, member};
 use serde_json::{Number, Value};
 
@@ -211,22 +211,46 @@ pub(super) fn empty_bare(schema: &Value, is_root: bool, value: &mut Value) {
 /// if there is no default.
 ///
 /// # Errors
-/// If they come to more than [`DEFAULTS_BYTES_MAX`]; some are filled in then.
+/// If they are too many; some are filled in then.
 pub(super) fn fill(schema: &Value, value: &mut Value) -> Result<(), TooManyDefaults> {
-    let mut room = DEFAULTS_BYTES_MAX;
-    fill_within(schema, value, &mut room)
+    fill_within(schema, value, &mut Room { bytes: DEFAULTS_BYTES_MAX, branches: BRANCHES_MAX, looks: LOOKS_MAX })
 }
 
 /// Of an object's defaults as JSON, as of a request's body. They multiply: by a list's elements, and by those of each default that is a list.
 const DEFAULTS_BYTES_MAX: usize = 3 << 20;
+/// Properties that are asked for their default, in all of an object's parts: a second's work.
+const LOOKS_MAX: usize = 1 << 26;
+
+/// What defaults may take yet.
+struct Room {
+    bytes: usize,
+    branches: usize,
+    looks: usize,
+}
 
 /// An object can't be given its defaults.
 #[derive(Debug, thiserror::Error)]
-#[error("the defaults that its definition gives the object come to more than {DEFAULTS_BYTES_MAX} bytes")]
-pub(super) struct TooManyDefaults;
+#[error("the defaults that its definition gives the object come to more than {0} {1}")]
+pub(super) struct TooManyDefaults(usize, &'static str);
+
+impl Room {
+    /// A default for a member of a map, which counts as more with its first.
+    fn copy(&mut self, name: &str, default: &Value, is_first: bool) -> Result<Value, TooManyDefaults> {
+        let bytes = self.bytes.checked_sub(name.len() + bytes(default));
+        self.bytes = bytes.ok_or(TooManyDefaults(DEFAULTS_BYTES_MAX, "bytes"))?;
+        let branches = self.branches.checked_sub(decode::branches(default) + usize::from(is_first) * (FULL_OBJECT - 1));
+        self.branches = branches.ok_or(TooManyDefaults(BRANCHES_MAX / FULL_OBJECT, "objects"))?;
+        Ok(default.clone())
+    }
+
+    fn look(&mut self) -> Result<(), TooManyDefaults> {
+        self.looks = self.looks.checked_sub(1).ok_or(TooManyDefaults(LOOKS_MAX, "places to look at"))?;
+        Ok(())
+    }
+}
 
 /// About those of a value's JSON.
-fn bytes(value: &Value) -> usize {
+pub(super) fn bytes(value: &Value) -> usize {
     match value {
         Value::Object(map) => 3 + map.iter().map(|(name, inner)| name.len() + 3 + bytes(inner)).sum::<usize>(),
         Value::Array(list) => 3 + list.iter().map(bytes).sum::<usize>(),
@@ -235,19 +259,16 @@ fn bytes(value: &Value) -> usize {
     }
 }
 
-fn fill_within(schema: &Value, value: &mut Value, room: &mut usize) -> Result<(), TooManyDefaults> {
-    let mut copy = |name: &str, default: &Value| {
-        *room = room.checked_sub(name.len() + bytes(default)).ok_or(TooManyDefaults)?;
-        Ok(default.clone())
-    };
+fn fill_within(schema: &Value, value: &mut Value, room: &mut Room) -> Result<(), TooManyDefaults> {
     if value.is_null() && !is(schema, "nullable") {
-        *value = copy("", &schema["default"])?;
+        *value = room.copy("", &schema["default"], false)?;
     }
     match value {
         Value::Object(map) => {
             for (name, property) in schema["properties"].as_object().into_iter().flatten() {
+                room.look()?;
                 if let Some(default) = property.get("default").filter(|_| !map.contains_key(name)) {
-                    map.insert(name.clone(), copy(name, default)?);
+                    map.insert(name.clone(), room.copy(name, default, map.is_empty())?);
                 }
             }
             for (name, inner) in map {

@@ -272,3 +272,56 @@ fn all_unknown_fields_go_and_a_thousand_are_told() {
     assert_eq!(served()[0].prune(&mut odd).map(|gone| gone.len()).ok(), Some(1000));
     assert_eq!(odd["spec"], json!({}));
 }
+
+/// Why an object with such a list is refused, where its elements have this schema.
+fn refusal_of_list(items: &Value, list: Vec<Value>) -> Option<String> {
+    let schema = json!({"type": "object", "properties": {"list": {"type": "array", "items": items}}});
+    let mut object = json!({"list": list});
+    let unfilled = super::schema::fill(&schema, &mut object).err().map(|why| why.to_string());
+    unfilled.or_else(|| Some(check::faults(&schema, &object, None, "").first()?.to_string()))
+}
+
+#[test]
+fn a_schema_does_not_multiply_the_work_on_a_list_without_a_bound() {
+    let properties = Value::from_iter((0..2000).map(|name: u32| (name.to_string(), json!({"type": "string"}))));
+    let deep = (0..90).fold(json!(0), |inner, _| json!({"": inner}));
+    for (items, element, told) in [
+        (json!({"allOf": vec![json!({"minimum": 0}); 500]}), json!(0), "too long"),
+        (json!({"not": {"anyOf": vec![json!({"minimum": 1}); 100]}}), json!(0), "too long"),
+        (json!({"enum": Vec::from_iter((0..10_000).rev())}), json!(9999), "too long"),
+        (json!({"properties": properties}), json!({}), "places to look at"),
+        (json!({"properties": {"a": {"default": deep}}}), json!({}), "65536 objects"),
+    ] {
+        assert_eq!(refusal_of_list(&items, vec![element.clone(); 100]), None);
+        let refusal = refusal_of_list(&items, vec![element; 50_000]);
+        assert!(refusal.as_ref().is_some_and(|why| why.contains(told)), "{refusal:?}");
+    }
+}
+
+#[test]
+fn a_list_that_is_as_long_as_the_store_takes_is_checked() {
+    let either = json!({"x-kubernetes-int-or-string": true, "anyOf": [{"type": "integer"}, {"type": "string"}]});
+    assert_eq!(refusal_of_list(&either, vec![json!(80); 500_000]), None);
+}
+
+#[test]
+fn a_definition_is_refused_for_what_all_its_objects_would_pay() {
+    let refusal = |spec: Value| {
+        let mut definition = definition(json!({"type": "object", "properties": {"spec": spec}}));
+        normalize(&mut definition);
+        finish(&mut definition);
+        validate(&definition).first().map(ToString::to_string).unwrap_or_default()
+    };
+    let keyed = |bytes: usize| {
+        let key = json!({"type": "string", "default": "a".repeat(bytes)});
+        json!({"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["key"],
+            "items": {"type": "object", "properties": {"key": key}}})
+    };
+    let patterns = |count: u32| {
+        let one = |name: u32| (name.to_string(), json!({"type": "string", "pattern": format!(r"\pL{{900}}{name}")}));
+        json!({"type": "object", "properties": Value::from_iter((0..count).map(one))})
+    };
+    assert_eq!([keyed(400), patterns(2)].map(refusal), ["", ""]);
+    assert!(refusal(keyed(600)).contains("512 bytes together with their defaults"));
+    assert!(refusal(patterns(100)).contains("too large together"));
+}
