@@ -20,13 +20,18 @@ use apiserver_core::custom::{Version, conversion};
 use apiserver_core::options::ListOptions;
 use apiserver_core::{meta, storage_form, stored};
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::app::{App, fresh_uid};
 use crate::router::Target;
 use crate::storage::Stored;
 use crate::written::Written;
 use crate::{definitions, read, webhooks};
+
+/// Memory that the trees of a page's objects take at once, and one more. A few bytes make a large tree, and defaults make it of none.
+const TREES_BYTES_MAX: usize = 64 << 20;
+/// Of the JSON of the page's other objects: only defaults come to that.
+const TEXTS_BYTES_MAX: usize = 128 << 20;
 
 /// Whether an object may be other than its stored bytes say: a webhook converts it, or it lacks defaults.
 pub(crate) fn is_seen_otherwise(target: &Target) -> bool {
@@ -79,7 +84,37 @@ pub(crate) enum Shown {
     /// What could be made of its bytes.
     Straight(Bytes),
     /// In the target's version.
-    Decoded(Value),
+    Decoded(Decoded),
+}
+
+/// An object that waits with the others of its page.
+pub(crate) enum Decoded {
+    Tree(Value),
+    /// As JSON, since those before it took [`TREES_BYTES_MAX`].
+    Text(Vec<u8>),
+}
+
+impl Decoded {
+    pub(crate) fn object(self) -> Result<Value, Status> {
+        match self {
+            Self::Tree(object) => Ok(object),
+            Self::Text(json) => serde_json::from_slice(&json).map_err(Status::internal),
+        }
+    }
+}
+
+/// About the bytes that a tree takes.
+fn memory(tree: &Value) -> usize {
+    /// A map's first node has room for eleven.
+    const NODE_BYTES: usize = 11 * size_of::<(String, Value)>();
+    let members = |map: &Map<String, Value>| map.iter().map(|(key, one)| key.len() + memory(one)).sum::<usize>();
+    size_of::<Value>()
+        + match tree {
+            Value::Object(map) if !map.is_empty() => NODE_BYTES + members(map),
+            Value::Array(list) => list.iter().map(memory).sum(),
+            Value::String(text) => text.len(),
+            _ => 0,
+        }
 }
 
 /// What `straight` makes of each object; those that it makes nothing of are decoded together.
@@ -92,7 +127,19 @@ pub(crate) async fn straight_or_decoded(
     let made: Vec<Option<Bytes>> = found.iter().map(straight).collect();
     let others: Vec<Stored> =
         found.iter().zip(&made).filter(|(_, made)| made.is_none()).map(|(one, _)| one.clone()).collect();
-    let mut decoded = decode_all(app, target, &others).await?.into_iter().map(Shown::Decoded);
+    let (mut trees, mut texts) = (0, 0);
+    let keep = |object: Value| {
+        if trees < TREES_BYTES_MAX {
+            trees += memory(&object);
+            return Ok(Decoded::Tree(object));
+        }
+        let json = serde_json::to_vec(&object).map_err(Status::internal)?;
+        texts += json.len();
+        let why =
+            "these objects are too large with the defaults that their definition gives them; ask for smaller pages";
+        if texts > TEXTS_BYTES_MAX { Err(Status::internal(why)) } else { Ok(Decoded::Text(json)) }
+    };
+    let mut decoded = decode_each(app, target, &others, keep).await?.into_iter().map(Shown::Decoded);
     Ok(made.into_iter().filter_map(|made| made.map(Shown::Straight).or_else(|| decoded.next())).collect())
 }
 
@@ -104,8 +151,18 @@ pub(crate) async fn decode(app: &App, target: &Target, found: &Stored) -> Result
     }
 }
 
-/// The same of many objects, which are asked for together.
+/// The same of many objects.
 pub(crate) async fn decode_all(app: &App, target: &Target, found: &[Stored]) -> Result<Vec<Value>, Status> {
+    decode_each(app, target, found, Ok).await
+}
+
+/// What `make` makes of each of them. They are trees one at a time, unless a webhook is asked for many together.
+pub(crate) async fn decode_each<T>(
+    app: &App,
+    target: &Target,
+    found: &[Stored],
+    mut make: impl FnMut(Value) -> Result<T, Status>,
+) -> Result<Vec<T>, Status> {
     // Taken for one of this version, what a later definition has stored would lose its fields.
     if let Some(custom) = &target.custom
         && found.iter().any(|one| is_unexpected(custom, &one.value))
@@ -116,14 +173,30 @@ pub(crate) async fn decode_all(app: &App, target: &Target, found: &[Stored]) -> 
         }
     }
     let Some(custom) = target.custom.as_ref().filter(|_| is_seen_otherwise(target)) else {
-        return found.iter().map(|found| read::decode(target.resource, found)).collect();
+        return found.iter().map(|found| make(read::decode(target.resource, found)?)).collect();
     };
-    show(app, custom, found.iter().map(read::as_stored).collect::<Result<_, _>>()?).await
+    let (mut made, mut together, mut bytes) = (Vec::with_capacity(found.len()), Vec::new(), 0);
+    for (at, one) in found.iter().enumerate() {
+        let object = conformed(custom, read::as_stored(one)?)?;
+        bytes += if has_webhook(target) { memory(&object) } else { TREES_BYTES_MAX };
+        together.push(object);
+        if bytes >= TREES_BYTES_MAX || at + 1 == found.len() {
+            bytes = 0;
+            for object in show(app, custom, std::mem::take(&mut together)).await? {
+                made.push(make(object)?);
+            }
+        }
+    }
+    Ok(made)
 }
 
-/// Stored objects as a reader of this version sees them.
-async fn show(app: &App, custom: &Version, mut objects: Vec<Value>) -> Result<Vec<Value>, Status> {
-    objects.iter_mut().try_for_each(|object| custom.conform(object)).map_err(Status::internal)?;
+fn conformed(custom: &Version, mut stored: Value) -> Result<Value, Status> {
+    custom.conform(&mut stored).map_err(Status::internal)?;
+    Ok(stored)
+}
+
+/// Stored objects that were [`conformed`], as a reader of this version sees them.
+async fn show(app: &App, custom: &Version, objects: Vec<Value>) -> Result<Vec<Value>, Status> {
     let version = custom.resource.api_version();
     if objects.iter().all(|object| object["apiVersion"] == version) {
         return Ok(objects);
@@ -161,16 +234,15 @@ pub(crate) async fn to_store(
     let Some(custom) = target.custom.as_ref().filter(|_| !std::ptr::eq(native, target.resource)) else {
         return Ok(None);
     };
-    let mut stored = bring(app, custom, vec![object.clone()], &native.api_version()).await?.remove(0);
-    custom.conform(&mut stored).map_err(Status::internal)?;
-    Ok(Some((native, stored)))
+    let stored = bring(app, custom, vec![object.clone()], &native.api_version()).await?.remove(0);
+    Ok(Some((native, conformed(custom, stored)?)))
 }
 
 /// What became of that which [`to_store`] made, in the target's version.
 pub(crate) async fn back(app: &App, target: &Target, written: Written) -> Result<Written, Status> {
     let Some(custom) = &target.custom else { return Ok(written) };
     let stored = written.object(storage_form::storage_resource(target.resource))?;
-    Ok(Written::Tree(show(app, custom, vec![stored]).await?.remove(0)))
+    Ok(Written::Tree(show(app, custom, vec![conformed(custom, stored)?]).await?.remove(0)))
 }
 
 /// Converts those that are of another `apiVersion`, in one question.

@@ -20,8 +20,9 @@ use crate::storage::{Change, StorageError, Write};
 use crate::write::{CONFLICTS_MAX, encode};
 use crate::{admission, body, claims, conversion, large, quotas};
 
-/// Objects of a collection that are deleted side by side.
+/// Objects of a collection that are deleted side by side, unless they are large: each is a tree several times.
 const AT_ONCE: usize = 16;
+const BYTES_AT_ONCE: usize = 256 << 10;
 
 /// `DELETE` of an object.
 pub(crate) async fn delete(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
@@ -230,6 +231,8 @@ pub(crate) async fn delete_collection(app: &Arc<App>, call: &Call, target: &Targ
     let (mut list, options) = (render::List::new(target.resource, view), &options);
     while let Some(items) = pages.next(app).await? {
         held.grow_alone(read::bytes_of(&items))?;
+        let largest = items.iter().map(|item| item.value.len()).fold(1, usize::max);
+        let at_once = (BYTES_AT_ONCE / largest).clamp(1, AT_ONCE);
         // After a failure none begins, and those that have begun end: a Service would leave its Endpoints.
         let failure = OnceLock::new();
         let deleting =
@@ -241,7 +244,7 @@ pub(crate) async fn delete_collection(app: &Arc<App>, call: &Call, target: &Targ
                     _ => Ok(object),
                 }
             });
-        let mut deleting = deleting.buffered(AT_ONCE);
+        let mut deleting = deleting.buffered(at_once);
         while let Some(listed) = deleting.next().await {
             if let Err(status) = listed.and_then(|object| list.push(object)) {
                 failure.get_or_init(|| status);

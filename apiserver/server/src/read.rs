@@ -340,8 +340,9 @@ impl Pages {
     /// Those that match, up to the limit.
     async fn take(&mut self, app: &App, mut items: Vec<Stored>) -> Result<Vec<Stored>, Status> {
         let Self { target, options, .. } = &*self;
-        let shown = match conversion::is_selected_otherwise(target, options) {
-            true => Some(Box::pin(conversion::decode_all(app, target, &items)).await?),
+        let is_selected = |object| Ok(fieldset::matches(target.resource, options, &object));
+        let as_shown = match conversion::is_selected_otherwise(target, options) {
+            true => Some(Box::pin(conversion::decode_each(app, target, &items, is_selected)).await?),
             false => None,
         };
         let (mut matches, mut wanted) = (Vec::with_capacity(items.len()), self.wanted);
@@ -349,8 +350,8 @@ impl Pages {
         while wanted > 0
             && let Some(item) = items.get(matches.len())
         {
-            let is_match = match &shown {
-                Some(shown) => fieldset::matches(target.resource, options, &shown[matches.len()]),
+            let is_match = match &as_shown {
+                Some(are_selected) => are_selected[matches.len()],
                 None => !selects(options) || selection.has(item)?,
             };
             wanted -= usize::from(is_match);

@@ -79,7 +79,7 @@ impl Writer {
             }
             match shown {
                 Shown::Straight(bytes) => self.list.push_stored(&bytes, item.revision)?,
-                Shown::Decoded(object) => self.list.push(object)?,
+                Shown::Decoded(decoded) => self.list.push(decoded.object()?)?,
             }
             self.marks.push(marks[at].take());
             if self.list.pending() >= STRETCH_BYTES {

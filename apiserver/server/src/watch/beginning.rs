@@ -119,7 +119,7 @@ impl Rest {
         for shown in conversion::straight_or_decoded(&self.app, target, left, straight).await? {
             frames.push_back(match shown {
                 Shown::Straight(frame) => frame,
-                Shown::Decoded(object) => frame(target.resource, view, "ADDED", object)?,
+                Shown::Decoded(decoded) => frame(target.resource, view, "ADDED", decoded.object()?)?,
             });
         }
         if is_last && self.is_marked {

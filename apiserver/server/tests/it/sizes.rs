@@ -47,6 +47,65 @@ fn what_is_too_large_with_its_owners_is_stored_without_unless_it_is_applied() {
     assert_eq!(send(Method::POST, "", plain, ("huge", 35_000)), (413, false));
 }
 
+const HULLS: &str = "/apis/sea.example/v1/namespaces/default/hulls";
+
+/// Makes or changes the definition of hulls, whose frames have these properties.
+fn define_hulls(cluster: &Cluster, of_frames: &Value) {
+    let frames = json!({"type": "array", "items": {"type": "object", "properties": of_frames}});
+    let schema = json!({"type": "object", "properties": {"frames": frames}});
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "hulls.sea.example"},
+        "spec": {"group": "sea.example", "scope": "Namespaced", "names": {"plural": "hulls", "kind": "Hull"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}]}});
+    let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/hulls.sea.example?fieldManager=m";
+    let apply = [("content-type", "application/apply-patch+yaml")];
+    let (code, told) = call(cluster, Method::PATCH, path, &apply, definition.to_string().as_bytes());
+    assert!(code.is_success(), "{told}");
+    until("hulls are served", || call(cluster, Method::GET, &format!("{HULLS}?limit=1"), &[], b"").0 == 200);
+}
+
+fn hull(name: &str, frames: Vec<Value>) -> Value {
+    json!({"apiVersion": "sea.example/v1", "kind": "Hull", "metadata": {"name": name}, "frames": frames})
+}
+
+#[test]
+fn patches_do_not_add_up_to_more_objects_than_a_request_may_have() {
+    let cluster = Cluster::start();
+    define_hulls(&cluster, &json!({"a": {"type": "integer"}}));
+    assert_eq!(post(&cluster, HULLS, &hull("refused", vec![json!({"a": 0}); 66_000])).0, 400);
+    assert_eq!(post(&cluster, HULLS, &hull("grown", vec![json!({"a": 0}); 65_000])).0, 201);
+    let patch = Value::from(vec![json!({"op": "add", "path": "/frames/-", "value": {"a": 0}}); 400]).to_string();
+    let (path, form) = (format!("{HULLS}/grown"), [("content-type", "application/json-patch+json")]);
+    assert_eq!([(); 2].map(|()| call(&cluster, Method::PATCH, &path, &form, patch.as_bytes()).0), [200, 413]);
+}
+
+/// The first two take all the memory that a page's trees may, and the third waits as text.
+#[test]
+fn objects_that_new_defaults_make_large_are_all_listed_unless_a_page_has_too_many() {
+    let cluster = Cluster::start();
+    define_hulls(&cluster, &json!({}));
+    for name in ["a", "b", "c"] {
+        assert_eq!(post(&cluster, HULLS, &hull(name, vec![json!({}); 60_000])).0, 201);
+    }
+    define_hulls(&cluster, &json!({"a": {"type": "integer", "default": 7}}));
+    let filled = Value::from(vec![json!({"a": 7}); 60_000]);
+    until("all have their defaults", || {
+        let listed = call(&cluster, Method::GET, HULLS, &[], b"").1;
+        (0..3).all(|at| listed["items"][at]["frames"] == filled)
+    });
+
+    assert_eq!(call(&cluster, Method::DELETE, HULLS, &[], b"").0, 200);
+    for number in 0..100 {
+        assert_eq!(post(&cluster, HULLS, &hull(&format!("h{number}"), vec![json!({}); 3])).0, 201);
+    }
+    define_hulls(&cluster, &json!({"b": {"type": "string", "default": "x".repeat(1_000_000)}}));
+    until("they are too large together", || {
+        let told = call(&cluster, Method::GET, HULLS, &[], b"").1;
+        told["message"].as_str().is_some_and(|why| why.contains("ask for smaller pages"))
+    });
+    assert_eq!(call(&cluster, Method::GET, &format!("{HULLS}?limit=1"), &[], b"").0, 200);
+}
+
 /// No time is asserted: each of these took minutes, or an hour, when every element was held against all others.
 #[test]
 fn long_lists_are_answered() {
