@@ -29,8 +29,7 @@ pub(crate) async fn ask(app: &App, call: &Call) -> Result<Response<Body>, Status
         return Err(Status::method_not_allowed_generic());
     }
     // He reads it with whatever parser he likes.
-    api::raw::read::<serde_json::Value>(&call.body)
-        .map_err(|error| Status::bad_request(format!("reading the question: {error}")))?;
+    api::decode::value(&call.body).map_err(|error| Status::bad_request(format!("reading the question: {error}")))?;
     let (answer, answered) = oneshot::channel();
     let sent = scheduler.try_send(Asked { question: call.body.clone(), answer });
     sent.map_err(|_| Status::too_many_requests("the scheduler has other questions to answer", 1))?;

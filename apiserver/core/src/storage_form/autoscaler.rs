@@ -136,11 +136,8 @@ pub(super) fn to_v2(object: &mut Value) {
     for (name, path) in CARRIED {
         let annotations = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
         let text = annotations.and_then(|all| all.remove(&[ANNOTATION, name].concat()));
-        let Some(carried) =
-            text.and_then(|text| api::raw::read(text.as_str()?).ok()).filter(|all| !api::schema::is_zero(all))
-        else {
-            continue;
-        };
+        let carried = text.and_then(|text| api::decode::value(text.as_str()?.as_bytes()).ok());
+        let Some(carried) = carried.filter(|all| !api::schema::is_zero(all)) else { continue };
         put(
             object,
             path,

@@ -100,6 +100,11 @@ pub(super) fn group_version(both: &str) -> Option<(&str, &str)> {
     Some(both.split_once('/').unwrap_or(("", both))).filter(|(_, version)| !version.contains('/'))
 }
 
+/// Whether an annotation's JSON is to be judged. One that is too long is refused as such, and its tree could be of any size.
+pub(super) fn is_worth_reading(annotation: &str) -> bool {
+    (1..=ANNOTATION_BYTES_MAX).contains(&annotation.len())
+}
+
 /// The annotations of an object or of a template, blamed as a whole.
 pub(super) fn annotations(object: &Value, place: &Place<'_>, causes: &mut Causes) {
     let mut size = 0;

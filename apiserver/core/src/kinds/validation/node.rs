@@ -4,6 +4,7 @@ use api::names;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
+use super::metadata::is_worth_reading;
 use super::placement;
 use crate::meta::{items, text};
 
@@ -28,8 +29,9 @@ pub(super) fn annotations(node: &Value, _: &Place<'_>, causes: &mut Causes) {
     const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
     const AVOIDED: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
     let place = Place::OBJECT.field("metadata.annotations");
-    let json =
-        |key: &str| node["metadata"]["annotations"][key].as_str().filter(|json| !json.is_empty()).unwrap_or("null");
+    let json = |key: &str| {
+        node["metadata"]["annotations"][key].as_str().filter(|json| is_worth_reading(json)).unwrap_or("null")
+    };
     match api::raw::read::<Option<Vec<Value>>>(json(TAINTS)) {
         Ok(taints) => placement::taints(&taints.unwrap_or_default(), TAINTS, &place, causes),
         Err(why) => causes.invalid(place, &TAINTS.into(), &why.to_string()),

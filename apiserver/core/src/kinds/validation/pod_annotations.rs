@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use serde_json::{Value, json};
 
 use super::causes::{Causes, Place};
+use super::metadata::is_worth_reading;
 use super::pod::containers;
 use super::{rules, volume};
 use crate::kinds::pod::{APP_ARMOR, SECCOMP, SECCOMP_OF_POD, profile};
@@ -26,7 +27,7 @@ pub(super) fn check(pod: &Value, place: &Place<'_>, causes: &mut Causes) {
             causes.invalid(at_key, &value.into(), "must be a 32bit integer");
         } else if key == MIRROR && text(pod, "/spec/nodeName").is_empty() {
             causes.invalid(at_key, &value.into(), "must set spec.nodeName if mirror pod annotation is set");
-        } else if key == TOLERATIONS && !value.is_empty() {
+        } else if key == TOLERATIONS && is_worth_reading(value) {
             tolerations(value, &of_all, causes);
         } else if key == SECCOMP_OF_POD || key.starts_with(SECCOMP) {
             if let Some(file) = value.strip_prefix("localhost/") {
