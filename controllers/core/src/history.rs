@@ -46,9 +46,25 @@ pub(crate) fn label<'a>(revision: &'a ControllerRevision, name: &str) -> &'a str
     revision.metadata.labels.as_ref().and_then(|labels| labels.get(name)).map_or("", String::as_str)
 }
 
+/// Puts its JSON in the place of a revision's `data`, for a cache. Anybody may write there what he likes, and a tree takes up to 130 times
+/// as much. Such a revision is never written back as a whole.
+pub fn trim_data(revision: &mut ControllerRevision) {
+    if let Some(data) = &mut revision.data {
+        data.0 = data.0.to_string().into();
+    }
+}
+
+/// What the revision recorded, whether or not it was [trimmed](trim_data).
+fn recorded(revision: &ControllerRevision) -> Option<Value> {
+    match &revision.data.as_ref()?.0 {
+        Value::String(json) => serde_json::from_str(json).ok(),
+        tree => Some(tree.clone()),
+    }
+}
+
 /// The template that the revision recorded; `None` if it isn't one.
 pub(crate) fn template(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    let mut template = revision.data.as_ref()?.0.pointer("/spec/template")?.clone();
+    let mut template = recorded(revision)?.pointer_mut("/spec/template")?.take();
     template.as_object_mut()?.remove("$patch");
     serde_json::from_value(template).ok()
 }
@@ -65,7 +81,8 @@ pub(crate) fn newest<O: Resource>(
     let data = json!({"spec": {"template": template}});
     let latest = own.iter().map(|revision| revision.revision).max().unwrap_or(0);
     let next = latest.saturating_add(1);
-    let equal = own.iter().filter(|revision| revision.data.as_ref().is_some_and(|known| known.0 == data));
+    let text = Value::from(data.to_string());
+    let equal = own.iter().filter(|revision| revision.data.as_ref().is_some_and(|it| it.0 == text || it.0 == data));
     let Some(known) = equal.max_by_key(|revision| revision.revision) else {
         let (revision, collisions) = record::<O>(subject, data, next, all);
         let write = Some(Write::Create(json(&revision)));

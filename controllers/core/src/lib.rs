@@ -28,7 +28,7 @@ pub mod event;
 mod families;
 pub mod graph;
 mod hash;
-mod history;
+pub mod history;
 pub mod ipam;
 pub mod job;
 pub mod load_balancer;

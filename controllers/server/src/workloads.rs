@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use controllers_core::queue::{Key, Workload};
 use controllers_core::report::Subject;
-use controllers_core::{Write, cron_job, daemon_set, job, owner, replication_controller, stateful_set};
+use controllers_core::{Write, cron_job, daemon_set, history, job, owner, replication_controller, stateful_set};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -52,13 +52,13 @@ impl Workloads {
         let of_controller = |one: &ReplicationController| {
             vec![Place::of_selector(&one.metadata, one.spec.as_ref().and_then(|spec| spec.selector.as_ref()))]
         };
+        let as_text = Watched { trim: history::trim_data, page: 8, ..Watched::at(by_owner) };
         Self {
             stateful_sets: informers
                 .watch::<StatefulSet>(Watched::all(), |set| vec![key(Workload::StatefulSet, &set.metadata)]),
             daemon_sets: informers
                 .watch::<DaemonSet>(Watched::at(of_daemons), |set| vec![key(Workload::DaemonSet, &set.metadata)]),
-            revisions: informers
-                .watch::<ControllerRevision>(Watched::at(by_owner), |revision| owners(&revision.metadata)),
+            revisions: informers.watch::<ControllerRevision>(as_text, |revision| owners(&revision.metadata)),
             jobs: informers.watch::<Job>(Watched::at(of_job), |job| {
                 let mut keys = owners(&job.metadata);
                 keys.push(key(Workload::Job, &job.metadata));

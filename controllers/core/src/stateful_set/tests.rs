@@ -48,10 +48,12 @@ impl World {
     }
 
     fn writes(&self) -> Vec<Write> {
+        let mut revisions = self.revisions.clone();
+        revisions.iter_mut().for_each(|one| history::trim_data(Arc::make_mut(one)));
         reconcile(&Observed {
             set: self.set.clone(),
             pods: self.pods.clone(),
-            revisions: self.revisions.clone(),
+            revisions,
             claims: self.claims.clone(),
             now: NOW,
         })

@@ -48,6 +48,8 @@ pub(crate) struct Watched<K> {
     pub(crate) is_optional: bool,
     pub(crate) places: fn(&K) -> Vec<Place>,
     pub(crate) trim: fn(&mut K),
+    /// Objects that are listed at a time, and are all decoded before the first is trimmed.
+    pub(crate) page: u32,
     /// What is done with an object of a listing once it is in the cache.
     pub(crate) listed: fn(&Cache<K>, &Name),
 }
@@ -58,7 +60,7 @@ impl<K> Watched<K> {
     }
 
     pub(crate) fn at(places: fn(&K) -> Vec<Place>) -> Self {
-        Self { fields: String::new(), is_optional: false, places, trim: |_| {}, listed: |_, _| {} }
+        Self { fields: String::new(), is_optional: false, places, trim: |_| {}, page: 500, listed: |_, _| {} }
     }
 
     pub(crate) fn with(fields: &str) -> Self {
@@ -85,7 +87,7 @@ impl Informers {
         watched: Watched<K>,
         keys: Keys<K>,
     ) -> impl Future<Output = ()> + use<K> {
-        let config = watcher::Config::default().fields(&watched.fields);
+        let config = watcher::Config::default().fields(&watched.fields).page_size(watched.page);
         let client = self.client.clone();
         let mut events = watcher(Api::<K>::all(client.clone()), config.clone()).boxed();
         let (told, mut unlisted) = (self.told.clone(), Some(self.unlisted.token()));
