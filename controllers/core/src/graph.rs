@@ -152,17 +152,17 @@ impl Graph {
         self.objects.get(uid).map(|object| object.target.namespace.clone())
     }
 
-    /// A graph of the object and its owners alone: enough to decide about it elsewhere.
+    /// The object and its owners alone, for [`Graph::after_check`] elsewhere. That asks for nobody's dependents, and each owner may
+    /// have thousands of owners himself.
     #[must_use]
     pub fn around(&self, uid: &str) -> Graph {
-        let mut small = Graph::default();
-        if let Some(object) = self.objects.get(uid) {
-            for owner in object.owners.iter().filter_map(|o| self.objects.get(&*o.uid)) {
-                small.observe(Object::clone(owner));
-            }
-            small.observe(Object::clone(object));
+        let owners = self.objects.get(uid).into_iter().flat_map(|object| object.owners.iter());
+        let uids = BTreeSet::from_iter(owners.map(|owner| owner.uid.as_str()).chain([uid]));
+        let known = uids.into_iter().filter_map(|uid| self.objects.get_key_value(uid));
+        Graph {
+            objects: known.map(|(uid, object)| (uid.clone(), object.clone())).collect(),
+            dependents: BTreeMap::new(),
         }
-        small
     }
 
     /// Objects known.

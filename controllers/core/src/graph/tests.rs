@@ -151,3 +151,14 @@ fn an_owner_in_another_namespace_is_none() {
         assert_eq!((graph.look("pod") == Verdict::Keep, graph.misplaced("pod", "").is_none()), (counts, counts));
     }
 }
+
+/// It was once copied, with all that it names, for each time that it is named.
+#[test]
+fn an_owners_owners_are_no_part_of_a_decision() {
+    let far = Vec::from_iter((0..8000).map(|number| format!("far{number}")));
+    let owner = object("owner", &Vec::from_iter(far.iter().map(String::as_str)), &[], false);
+    let graph = graph(&[owner, object("named", &[["owner"; 100].as_slice(), &["lost"]].concat(), &[], false)]);
+    let around = graph.around("named");
+    assert_eq!((around.len(), around.dependents.len()), (2, 0));
+    assert_eq!(around.after_check("named", &gone(&["lost"])), graph.after_check("named", &gone(&["lost"])));
+}
