@@ -27,6 +27,9 @@ use crate::write::{Propagation, Target, Write, json};
 
 /// Endpoints in one slice.
 pub const ENDPOINTS_MAX: usize = 100;
+/// About the labels and ports of the slices that one reconcile writes, as JSON. They are trees all at once, and each repeats the Service's.
+/// Their echoes bring the next reconcile.
+const BURST_BYTES_MAX: usize = 1 << 20;
 /// The label of a slice that names its Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
@@ -89,13 +92,11 @@ fn manager(slice: &EndpointSlice) -> &str {
 fn of_pods(observed: &Observed, selector: &BTreeMap<String, String>) -> Wanted {
     let (service, mut wanted) = (&observed.service, Wanted::new());
     for family in of_service(service) {
-        for pod in observed.pods.iter().filter(|pod| selected(selector, pod)) {
-            if let Some(endpoint) = endpoint(service, pod, family) {
-                wanted
-                    .entry((family, ports(service, pod).to_string()))
-                    .or_default()
-                    .insert(identity(&endpoint), endpoint);
-            }
+        let pods = observed.pods.iter().filter(|pod| selected(selector, pod));
+        for (ports, endpoints) in
+            by_ports(service, pods.filter_map(|pod| Some((&**pod, endpoint(service, pod, family)?))))
+        {
+            wanted.insert((family, ports), endpoints.into_iter().map(|one| (identity(&one), one)).collect());
         }
         let groups = wanted.iter_mut().filter(|((of, _), _)| *of == family);
         hints::add(observed, groups.flat_map(|(_, group)| group.values_mut()).collect());
@@ -124,10 +125,11 @@ fn copied(endpoints: &Endpoints) -> Wanted {
             };
             port_entry(&named, Some(port.port))
         };
-        let ports: Value = subset.ports.iter().flatten().map(port).collect();
+        let ports = Value::from_iter(subset.ports.iter().flatten().map(port)).to_string();
         if subset.addresses.iter().chain(&subset.not_ready_addresses).all(Vec::is_empty) {
-            wanted.entry((Family::V4, ports.to_string())).or_default();
+            wanted.entry((Family::V4, ports.clone())).or_default();
         }
+        let mut by_family: BTreeMap<Family, Vec<(String, Value)>> = BTreeMap::new();
         for (ready, list) in [(true, &subset.addresses), (false, &subset.not_ready_addresses)] {
             let entry = |address: &EndpointAddress| {
                 let mut endpoint = json!({"addresses": [address.ip], "conditions": {"ready": ready}});
@@ -141,9 +143,10 @@ fn copied(endpoints: &Endpoints) -> Wanted {
             };
             for address in list.iter().flatten().take(endpoints::ADDRESSES_MAX) {
                 let Ok(ip) = address.ip.parse() else { continue };
-                wanted.entry((Family::of(ip), ports.to_string())).or_default().extend([entry(address)]);
+                by_family.entry(Family::of(ip)).or_default().push(entry(address));
             }
         }
+        by_family.into_iter().for_each(|(family, all)| wanted.entry((family, ports.clone())).or_default().extend(all));
     }
     wanted
 }
@@ -196,8 +199,22 @@ fn port_entry(port: &ServicePort, number: Option<i32>) -> Value {
     entry.into()
 }
 
-/// The Service's ports as the pod opens them; a name is looked up in the pod's containers.
-pub(crate) fn ports(service: &Service, pod: &Pod) -> Value {
+/// The numbers of a pod's ports, by their names and protocols.
+type Named<'a> = BTreeMap<(&'a str, &'a str), i32>;
+
+/// What belongs to pods, by the Service's ports as these open them, in JSON. That is made once for all that name their ports alike.
+pub(crate) fn by_ports<'a, T>(
+    service: &Service,
+    of_pods: impl Iterator<Item = (&'a Pod, T)>,
+) -> BTreeMap<String, Vec<T>> {
+    let mut alike: BTreeMap<Named<'a>, Vec<T>> = BTreeMap::new();
+    of_pods.for_each(|(pod, one)| alike.entry(named_ports(pod)).or_default().push(one));
+    let mut all: BTreeMap<String, Vec<T>> = BTreeMap::new();
+    alike.into_iter().for_each(|(named, some)| all.entry(ports(service, &named).to_string()).or_default().extend(some));
+    all
+}
+
+fn named_ports(pod: &Pod) -> Named<'_> {
     let containers = pod.spec.iter().flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
     let mut named = BTreeMap::new();
     for port in containers.flat_map(|container| container.ports.iter().flatten()) {
@@ -205,6 +222,11 @@ pub(crate) fn ports(service: &Service, pod: &Pod) -> Value {
             named.entry((name, port.protocol.as_deref().unwrap_or("TCP"))).or_insert(port.container_port);
         }
     }
+    named
+}
+
+/// The Service's ports as a pod opens them.
+fn ports(service: &Service, named: &Named<'_>) -> Value {
     let resolve = |port: &ServicePort| match &port.target_port {
         None => Some(port.port),
         Some(IntOrString::Int(0)) => Some(port.port),
@@ -234,7 +256,12 @@ fn delete(slice: &EndpointSlice) -> Write {
 
 /// Puts the wanted endpoints into the existing slices, then into new ones under the manager's name.
 fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<EndpointSlice>]) -> Vec<Write> {
-    let (mut writes, mut spare) = (Vec::new(), Vec::new());
+    let (mut writes, mut spare, labels) = (Vec::new(), Vec::new(), json(&labels(service)));
+    let (mut bytes, labels_bytes) = (0, labels.to_string().len());
+    let mut is_last = |(_, ports): &Group| {
+        bytes += labels_bytes + ports.len();
+        bytes > BURST_BYTES_MAX
+    };
     let mut kept: Vec<(&Arc<EndpointSlice>, Group, Vec<Value>)> = Vec::new();
     for slice in existing {
         let tree = json(&***slice);
@@ -268,7 +295,7 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
             }
             None => {}
         }
-        let (mut tree, labels) = (json(&**slice), json(&labels(service)));
+        let mut tree = json(&**slice);
         let old = tree.get("endpoints").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
         // Without that it would outlive its Service.
         let is_owned = is_controlled_by(&slice.metadata, service.0.metadata.uid.as_deref().unwrap_or(""));
@@ -276,28 +303,39 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
             if !is_owned {
                 tree["metadata"]["ownerReferences"] = json(&[controlled_by::<Service>(&service.0.metadata)]);
             }
-            (tree["endpoints"], tree["metadata"]["labels"]) = (endpoints.into(), labels);
+            (tree["endpoints"], tree["metadata"]["labels"]) = (endpoints.into(), labels.clone());
             writes.push(Write::Update(tree));
+            if is_last(&key) {
+                return writes;
+            }
         }
     }
     for (key, group) in wanted {
         let all: Vec<Value> = group.into_values().collect();
         for chunk in all.chunks(ENDPOINTS_MAX).chain(all.is_empty().then_some(&[][..])) {
-            let mut new = new_slice(service, &key, chunk);
-            let Some(at) = spare.iter().position(|slice| slice.address_type == key.0.name()) else {
-                writes.push(Write::Create(new));
-                continue;
-            };
-            let mut said = std::mem::replace(&mut new["metadata"], json(&spare.swap_remove(at).metadata));
-            // It may be of an earlier Service of this name.
-            for field in ["labels", "ownerReferences"] {
-                new["metadata"][field] = said[field].take();
+            let new = new_slice(service, &key, chunk);
+            writes.push(match spare.iter().position(|slice| slice.address_type == key.0.name()) {
+                Some(at) => instead_of(spare.swap_remove(at), new),
+                None => Write::Create(new),
+            });
+            // E4: those that are left over stay meanwhile.
+            if is_last(&key) {
+                return writes;
             }
-            writes.push(Write::Update(new));
         }
     }
     writes.extend(spare.into_iter().map(|slice| delete(slice)));
     writes
+}
+
+/// Makes a new slice of one that is left over.
+fn instead_of(spare: &EndpointSlice, mut new: Value) -> Write {
+    let mut said = std::mem::replace(&mut new["metadata"], json(&spare.metadata));
+    // It may be of an earlier Service of this name.
+    for field in ["labels", "ownerReferences"] {
+        new["metadata"][field] = said[field].take();
+    }
+    Write::Update(new)
 }
 
 /// What a Service's slices are labelled with.

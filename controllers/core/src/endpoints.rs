@@ -8,7 +8,7 @@ use k8s_openapi::Resource;
 use k8s_openapi::api::core::v1::{Endpoints, Pod, Service};
 use serde_json::{Value, json};
 
-use crate::endpoint_slice::{Observed, ports, selected};
+use crate::endpoint_slice::{Observed, by_ports, selected};
 use crate::families::{address_of, of_service};
 use crate::owner::is_deleting;
 use crate::pods::{has_ended, ready_since};
@@ -51,7 +51,6 @@ fn address(pod: &Pod, service: &Service) -> Option<Value> {
 fn subsets<'a>(observed: &'a Observed, selector: &BTreeMap<String, String>) -> (Vec<Value>, bool) {
     let service = &observed.service;
     let publish = service.spec.as_ref().is_some_and(|spec| spec.publish_not_ready_addresses == Some(true));
-    let mut by_ports: BTreeMap<String, [BTreeMap<String, Value>; 2]> = BTreeMap::new();
     let living = |pod: &&std::sync::Arc<Pod>| {
         (publish || !is_deleting(&pod.metadata)) && !has_ended(pod) && selected(selector, pod)
     };
@@ -61,12 +60,14 @@ fn subsets<'a>(observed: &'a Observed, selector: &BTreeMap<String, String>) -> (
     // Of too many, those that are ready stay, and always the same.
     all.sort_by_key(|(is_unready, name, ..)| (*is_unready, *name));
     let count = all.len();
-    for (is_unready, _, pod, address) in all.into_iter().take(ADDRESSES_MAX) {
-        let lists = by_ports.entry(ports(service, pod).to_string()).or_default();
-        // Pods on a node's network share an address.
-        lists[usize::from(is_unready)].insert(format!("{} {}", address["ip"], address["targetRef"]["name"]), address);
-    }
-    let subset = |(ports, [ready, others]): (String, [BTreeMap<String, Value>; 2])| {
+    let kept = all.into_iter().take(ADDRESSES_MAX).map(|(is_unready, _, pod, address)| (&**pod, (is_unready, address)));
+    let subset = |(ports, addresses): (String, Vec<(bool, Value)>)| {
+        let (mut ready, mut others) = (BTreeMap::new(), BTreeMap::new());
+        for (is_unready, address) in addresses {
+            // Pods on a node's network share an address.
+            let identity = format!("{} {}", address["ip"], address["targetRef"]["name"]);
+            if is_unready { &mut others } else { &mut ready }.insert(identity, address);
+        }
         // It was written a moment ago.
         let mut ports: Value = serde_json::from_str(&ports).unwrap_or_default();
         for port in ports.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
@@ -80,7 +81,7 @@ fn subsets<'a>(observed: &'a Observed, selector: &BTreeMap<String, String>) -> (
         }
         subset
     };
-    (by_ports.into_iter().map(subset).collect(), count > ADDRESSES_MAX)
+    (by_ports(service, kept).into_iter().map(subset).collect(), count > ADDRESSES_MAX)
 }
 
 /// Decides what to write for a Service's Endpoints. Those of a Service without selector are somebody else's.

@@ -225,3 +225,21 @@ fn pods_that_share_an_address_are_both_there() {
     apply(&mut seen.slices, writes);
     assert_eq!(reconcile(&seen), []);
 }
+
+/// E1, E4: each has the Service's 300 KB of labels.
+#[test]
+fn large_slices_are_written_a_few_at_a_time() {
+    let labels = Value::from_iter((0..5000).map(|number| (format!("{number:055}"), "")));
+    let service = changed(&*service(), &json!({"metadata": {"labels": labels}}));
+    let mut seen = Observed { service, pods: (0..1000).map(|index| pod(index, true)).collect(), ..Observed::default() };
+    for change in [json!({}), json!({"spec": {"ports": [{"port": 81}]}}), json!({"metadata": {"labels": {"a": "b"}}})] {
+        seen.service = changed(&*seen.service, &change);
+        let counts = [(); 4].map(|()| {
+            let writes = reconcile(&seen);
+            let count = writes.len();
+            apply(&mut seen.slices, writes);
+            count
+        });
+        assert_eq!((counts, seen.slices.len()), ([4, 4, 2, 0], 10), "{change}");
+    }
+}
