@@ -44,11 +44,11 @@ impl Opinions {
     /// A pod's wishes without the labels that nobody looks at. They are as good as its own until more keys are heeded.
     pub(super) fn essence(&self, wishes: &Wishes) -> Wishes {
         let mut essence = wishes.clone();
-        let spread = || wishes.hard.iter().flat_map(Constraint::label_keys);
-        let is_own = |key: &str| wishes.pod.pod.affinity.label_keys().chain(spread()).any(|own| own == key);
+        let spread = wishes.hard.iter().flat_map(Constraint::label_keys);
+        let own = BTreeSet::from_iter(wishes.pod.pod.affinity.label_keys().chain(spread));
         // Other authors' plugins are shown all labels.
         if wishes.pod.profile.plugins.is_empty() {
-            essence.pod.pod.labels.retain(|key, _| self.heeded.contains(key) || is_own(key));
+            essence.pod.pod.labels.retain(|key, _| self.heeded.contains(key) || own.contains(key.as_str()));
         }
         essence
     }
