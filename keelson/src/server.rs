@@ -304,10 +304,14 @@ async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken
         let (config, metrics) = Default::default();
         let (wanted, forks) = mpsc::channel(1);
         tokio::spawn(questions::serve(asked, wanted));
-        let scheduler = scheduler_server::run_forking(scheduler, config, metrics, forks, shutdown.clone());
+        let (ends, runtime) = (shutdown.child_token(), tokio::runtime::Handle::current());
+        let scheduler = scheduler_server::run_forking(scheduler, config, metrics, forks, ends.clone());
+        // Each has a thread that is none of the apiserver's: while one computes for long, the others go on.
+        let scheduler = tokio::task::spawn_blocking(move || runtime.block_on(scheduler));
+        let _with_the_controllers = ends.drop_guard();
         // They end only at shutdown, or by a fault that the supervisor answers with a restart.
         tokio::try_join!(async { controllers.await.context("controllers") }, async {
-            scheduler.await.context("scheduler")
+            scheduler.await?.context("scheduler")
         })?;
     }
     apiserver.join().await;
