@@ -38,6 +38,9 @@ use crate::{conversion, large, read};
 const NEAR_PAGE_BYTES: usize = 2 << 20;
 /// Pages that are written side by side: so many keep up with the one thread that reads them.
 const FORKS_MAX: usize = 3;
+/// Of a list that is [whole unasked](is_whole_unasked); beyond it the limit counts after all. It waits in memory and counts against its
+/// user, whose informers all begin so, and at once.
+const WHOLE_BYTES_MAX: usize = 16 << 20;
 
 /// `None` says that the list is complete. If its sender goes without saying so, for whatever reason, the answer breaks off.
 type Piece = Option<Rope>;
@@ -147,9 +150,6 @@ fn is_whole_unasked(target: &Target, options: &ListOptions) -> bool {
 pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let (view, mut options) = (view(call, target, "list")?, ListOptions::parse(&call.query, false)?);
     read::check_fields(target.resource, &options)?;
-    if is_whole_unasked(target, &options) {
-        options.limit = 0;
-    }
     let is_streamed = options.limit == 0 && view.form.encoding == Encoding::Json;
     let is_exact = is_exact_unasked(app, target, &options);
     if is_exact {
@@ -163,7 +163,10 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     };
     let is_all_near = options.limit == 0 && app.storage.is_near() && !read::selects(&options);
     let page_bytes = if is_all_near { NEAR_PAGE_BYTES } else { PAGE_BYTES };
-    let pages = Pages::in_turn(target, &options, page_bytes).await?;
+    let mut pages = Pages::in_turn(target, &options, page_bytes).await?;
+    if is_whole_unasked(target, &options) {
+        pages.outgrow_limit(WHOLE_BYTES_MAX);
+    }
     let is_zipped = accepts_gzip(&call.headers);
     let writer = Writer::new(target.resource, view, is_zipped);
     let mut listing =

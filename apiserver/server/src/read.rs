@@ -167,6 +167,8 @@ pub(crate) struct Pages {
     revision: i64,
     /// Objects that are still wanted; 0 at the end.
     wanted: usize,
+    /// Objects and bytes that are still wanted at least, if it ends with the page that has both.
+    enough: Option<(usize, usize)>,
     /// Objects in the range behind those that were looked at.
     left: i64,
     page_bytes: usize,
@@ -214,6 +216,7 @@ impl Pages {
                 _ => 0,
             },
             wanted: usize::try_from(options.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
+            enough: None,
             left: 0,
             page_bytes,
             page_objects: page_bytes / USUAL_OBJECT_BYTES,
@@ -233,6 +236,11 @@ impl Pages {
             large::expect_pages().await?;
         }
         Ok(pages)
+    }
+
+    /// Has it go on beyond its limit, if it has one, until it has so many bytes.
+    pub(crate) fn outgrow_limit(&mut self, bytes: usize) {
+        self.enough = Some((std::mem::replace(&mut self.wanted, usize::MAX), bytes));
     }
 
     /// Of all pages; known once there was one.
@@ -270,6 +278,12 @@ impl Pages {
         let taken = self.take(app, page.items).await?;
         if is_last && self.wanted > 0 {
             (self.wanted, self.left) = (0, 0);
+        }
+        if let Some((objects, bytes)) = &mut self.enough {
+            (*objects, *bytes) = (objects.saturating_sub(taken.len()), bytes.saturating_sub(bytes_of(&taken)));
+        }
+        if self.enough == Some((0, 0)) {
+            self.wanted = 0;
         }
         Ok(Some(taken))
     }

@@ -47,6 +47,23 @@ fn what_is_too_large_with_its_owners_is_stored_without_unless_it_is_applied() {
     assert_eq!(send(Method::POST, "", plain, ("huge", 35_000)), (413, false));
 }
 
+#[test]
+fn a_list_of_any_version_heeds_its_limit_once_it_is_large() {
+    let cluster = Cluster::start();
+    for number in 0..40 {
+        let map = json!({"metadata": {"name": format!("m{number:02}")}, "data": {"a": "x".repeat(1_000_000)}});
+        assert_eq!(post(&cluster, MAPS, &map).0, 201);
+    }
+    let list = |query: String| {
+        let listed = call(&cluster, Method::GET, &format!("{MAPS}?{query}"), &[], b"").1;
+        (listed["items"].as_array().map_or(0, Vec::len), listed["metadata"]["continue"].as_str().map(str::to_owned))
+    };
+    let (first, token) = list("resourceVersion=0&limit=1".to_owned());
+    assert!((17..40).contains(&first), "{first}");
+    assert_eq!(list(format!("continue={}", token.expect("it goes on"))), (40 - first, None));
+    assert_eq!(list("resourceVersion=0&limit=40".to_owned()), (40, None));
+}
+
 const HULLS: &str = "/apis/sea.example/v1/namespaces/default/hulls";
 
 /// Makes or changes the definition of hulls, whose frames have these properties.
