@@ -113,7 +113,7 @@ fn is_modest(path: &str) -> bool {
         // The parser descends for each bracket, until the stack overflows.
         depth <= 16 && (sign != '?' || depth == 1)
     });
-    let most = [("$", 1), ("..", 1), (",", 3), ("@", 8), ("&&", 8), ("||", 8), ("[", 64), ("(", 16)];
+    let most = [("$", 1), ("..", 1), (",", 3), ("@", 8), ("&&", 8), ("||", 8), ("[", 64), (".", 64), ("(", 16)];
     is_flat && most.into_iter().all(|(sign, most)| signs.matches(sign).count() <= most)
 }
 
@@ -215,6 +215,7 @@ mod tests {
         let costly =
             [".l[?($.l[*])]", ".l[?(@[?(@)])]", r#".l[?(@=="\"" || $.l)]"#, ".l[*,*][*,*][*,*][*,*]", "..a..b", &deep];
         assert_eq!(costly.map(|path| is_modest(&standard(path))), [false; 6]);
+        assert!(!is_modest(&standard(&format!(".l[?@{}]", ".a".repeat(1000)))));
         let usual = [r#".l[?(@.a=="$,,,,?")].m[?(@.b != '..')].c"#, ".l[0,1]..a"];
         assert_eq!(usual.map(|path| parsed(path).is_some()), [true; 2]);
     }
