@@ -80,9 +80,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         None => (observed.endpoints.as_deref().map(copied).unwrap_or_default(), MIRROR),
     };
     let (own, others): (Vec<_>, Vec<_>) = existing.into_iter().partition(|slice| manager(slice) == by);
-    let mut writes = place((service, by), wanted, &own);
-    writes.extend(others.into_iter().map(|slice| delete(slice)));
-    writes
+    place((service, by), wanted, &own, others)
 }
 
 fn manager(slice: &EndpointSlice) -> &str {
@@ -254,8 +252,14 @@ fn delete(slice: &EndpointSlice) -> Write {
     Write::Delete(Target::of::<EndpointSlice>(&slice.metadata), uid, Propagation::Background)
 }
 
-/// Puts the wanted endpoints into the existing slices, then into new ones under the manager's name.
-fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<EndpointSlice>]) -> Vec<Write> {
+/// Puts the wanted endpoints into the existing slices, then into new ones under the manager's name. The `others`, of another
+/// manager, go once all are placed.
+fn place(
+    service: (&Service, &str),
+    mut wanted: Wanted,
+    existing: &[&Arc<EndpointSlice>],
+    others: Vec<&Arc<EndpointSlice>>,
+) -> Vec<Write> {
     let (mut writes, mut spare, labels) = (Vec::new(), Vec::new(), json(&labels(service)));
     let (mut bytes, labels_bytes) = (0, labels.to_string().len());
     let mut is_last = |(_, ports): &Group| {
@@ -324,7 +328,7 @@ fn place(service: (&Service, &str), mut wanted: Wanted, existing: &[&Arc<Endpoin
             }
         }
     }
-    writes.extend(spare.into_iter().map(|slice| delete(slice)));
+    writes.extend(spare.into_iter().chain(others).map(|slice| delete(slice)));
     writes
 }
 

@@ -242,4 +242,6 @@ fn large_slices_are_written_a_few_at_a_time() {
         });
         assert_eq!((counts, seen.slices.len()), ([4, 4, 2, 0], 10), "{change}");
     }
+    seen.slices = vec![changed(&*seen.slices[0], &json!({"metadata": {"labels": {MANAGED_BY: MIRROR}}}))];
+    assert!(matches!(reconcile(&seen)[..], [.., Write::Create(_)]), "a copy stays until all its successors are there");
 }
