@@ -1,6 +1,7 @@
-//! What an HTTP request's line and headers say: paths, queries, tokens of pages, media types.
+//! What an HTTP request's line and headers say: paths, queries, tokens of pages and of providers, media types.
 #![no_main]
 
+use apiserver_core::authentication::{Issuer, Token};
 use apiserver_core::options::{DeleteOptions, ListOptions, Query, WriteOptions, parse_version};
 use apiserver_core::page::Continue;
 use apiserver_core::{negotiate, request};
@@ -20,6 +21,14 @@ fuzz_target!(|bytes: &[u8]| {
             if let Ok(token) = Continue::decode(text) {
                 let again = Continue::decode(&token.encode()).expect("what was written is read");
                 same(&again, &token, "a page's token");
+            }
+            if let Some(token) = Token::read(text) {
+                same(
+                    &format!("{}.{}", token.signed, token.signature).as_str(),
+                    &text,
+                    "all is signed, or the signature",
+                );
+                let _ = token.claims(&Issuer::default(), 0);
             }
         }
         2 => {
