@@ -196,9 +196,9 @@ fn requests_that_compute_for_long_starve_nobody() {
         let reads = reads_a_patch(&cluster, "application/apply-patch+yaml", &large).await;
         println!("{reads} reads for each large patch");
         assert!(reads >= 2);
-        // Less than a kilobyte, which doubles a list eighteen times.
-        let mut doubling = vec![json!({"op": "copy", "from": "/x", "path": "/x/-"}); 19];
-        doubling[0] = json!({"op": "add", "path": "/x", "value": [0, 0, 0, 0]});
+        // Less than a kilobyte, which doubles a list fifteen times: a million numbers.
+        let mut doubling = vec![json!({"op": "copy", "from": "/x", "path": "/x/-"}); 16];
+        doubling[0] = json!({"op": "add", "path": "/x", "value": vec![0; 40]});
         let reads = reads_a_patch(&cluster, "application/json-patch+json", &doubling.into()).await;
         println!("{reads} reads for each small one");
         assert!(reads >= 2);
