@@ -241,7 +241,7 @@ fn replaced(plugin: Plugin, wishes: &Wishes, (before, after): (&Resident, &Resid
 fn removed(plugin: Plugin, wishes: &Wishes, other: &Resident, namespaces: &Namespaces) -> bool {
     let pod = &wishes.pod.pod;
     match plugin {
-        Plugin::NodePorts => other.shape.ports.iter().any(|taken| pod.ports.iter().any(|port| port.conflicts(taken))),
+        Plugin::NodePorts => crate::ports::any_conflict(&other.shape.ports, &pod.ports),
         Plugin::NodeVolumeLimits => other.mounts.as_ref().is_some_and(|mounts| mounts.attachable() > 0),
         Plugin::PodTopologySpread => is_counted(wishes, other),
         Plugin::InterPodAffinity => {

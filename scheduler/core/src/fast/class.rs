@@ -12,13 +12,13 @@ use super::around::{Around, Changes};
 use super::evict::Attempt;
 use super::ledger::{Epochs, Ledger, Record};
 use super::mounting::{mounts_on, volumes, volumes_now};
-use super::{Shape, Slot, Verdict, Wishes, usual};
+use super::{Slot, Verdict, Wishes, usual};
 use crate::devices;
 use crate::filter::{Barrier, Plugin, Rejection, declares, fixed};
 use crate::fit::{self, Lack};
 use crate::resources::Load;
 use crate::volumes::{Mounts, Wanted};
-use crate::{balanced, plugin, spread};
+use crate::{balanced, plugin, ports, spread};
 
 /// What a class knows.
 #[derive(Debug, Clone)]
@@ -213,10 +213,7 @@ impl Class {
         }
         let (own, profile) = (&self.wishes.pod.pod, &self.wishes.pod.profile);
         if !own.ports.is_empty() && profile.filters.ask(Plugin::NodePorts) {
-            let taken = |shape: u32| {
-                let shape: &Shape = ledger.shapes.get(shape);
-                shape.ports.iter().any(|taken| own.ports.iter().any(|wanted| wanted.conflicts(taken)))
-            };
+            let taken = |shape: u32| ports::any_conflict(&ledger.shapes.get(shape).ports, &own.ports);
             if pods().any(taken) {
                 return Verdict::PORTS;
             }
