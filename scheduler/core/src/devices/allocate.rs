@@ -6,6 +6,7 @@
 //! Source: dynamic-resource-allocation `structured/internal/incubating`.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 use k8s_openapi::api::resource::v1::{
@@ -25,6 +26,10 @@ const RESULTS_MAX: usize = 32;
 const ALTERNATIVES_MAX: i64 = 8;
 /// Choices after which a search is given up: some questions have too many answers.
 const STEPS_MAX: usize = 100_000;
+/// Choices that a search always has, beside one of each candidate for each device: these do where it needn't go back.
+const STEPS_MIN: usize = 512;
+/// Choices beyond those, for all nodes of one attempt together. Upstream gives its filter ten seconds instead.
+pub(super) const SPARE_STEPS: usize = 3 * STEPS_MAX;
 
 /// What one claim asks for.
 #[derive(Debug, Clone)]
@@ -103,6 +108,7 @@ struct Search<'a> {
     is_whole: bool,
     chosen: Vec<Chosen<'a>>,
     steps: usize,
+    steps_max: usize,
 }
 
 /// Where a search stands: a claim, a request, and how many devices that has already.
@@ -195,7 +201,7 @@ impl<'a> Search<'a> {
         let candidates = all.map_or_else(|| suiting(self), |all| all.into_iter().take(1).collect());
         for (number, candidate) in candidates {
             self.steps += 1;
-            if self.steps > STEPS_MAX {
+            if self.steps > self.steps_max {
                 return false;
             }
             let mut chosen = Chosen { ask: at.ask, request, rank, candidate, share: None };
@@ -388,8 +394,8 @@ fn nodes<'a>(devices: impl Iterator<Item = Candidate<'a>>, node: &Node) -> Optio
 }
 
 impl Devices {
-    /// Devices for all claims on a node, if there are.
-    pub(super) fn allocate(&self, asks: &[Ask], node: &Node) -> Option<Vec<Given>> {
+    /// Devices for all claims on a node, if there are. A long search takes from `spare` steps.
+    pub(super) fn allocate(&self, asks: &[Ask], node: &Node, spare: &AtomicUsize) -> Option<Vec<Given>> {
         let pools = [node.name.as_str(), ""].into_iter().filter_map(|place| self.near.get(place)).flatten();
         let (mut candidates, mut is_whole) = (Vec::new(), true);
         for pool in pools.collect::<std::collections::BTreeSet<_>>() {
@@ -405,8 +411,12 @@ impl Devices {
                 candidates.extend(reached);
             }
         }
-        let mut search = Search { devices: self, asks, candidates, is_whole, chosen: Vec::new(), steps: 0 };
+        let own = STEPS_MIN + candidates.len() * asks.iter().map(Ask::devices_max).sum::<usize>();
+        let left = spare.load(Relaxed);
+        let steps_max = STEPS_MAX.min(own + left);
+        let mut search = Search { devices: self, asks, candidates, is_whole, chosen: Vec::new(), steps: 0, steps_max };
         let is_found = search.go_on(At::default());
+        spare.store(left.saturating_sub(search.steps.saturating_sub(own)), Relaxed);
         is_found.then(|| (0..asks.len()).map(|number| search.given(number, node)).collect())
     }
 }

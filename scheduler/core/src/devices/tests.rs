@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::atomic::Ordering;
 
 use expect_test::{Expect, expect};
 use k8s_openapi::api::resource::v1::DeviceRequestAllocationResult;
@@ -142,6 +143,26 @@ fn as_many_claims_as_a_pod_may_have_fit_on_the_stack() {
     };
     assert_eq!(all.want(&with(wanted::DEVICES_MAX)).unwrap().unwrap().fits(&all, &node), Ok(()));
     assert!(all.want(&with(wanted::DEVICES_MAX + 1)).is_err());
+}
+
+/// Nine requests can't have eight devices, in any of 40,320 orders.
+#[test]
+fn a_hard_search_is_given_up_early_once_it_was_in_vain_on_some_nodes() {
+    let (mut all, mut nodes) = (Devices::default(), Vec::new());
+    let mut set = |line: &str| all.set(devices(&line.split(' ').collect::<Vec<_>>())).map(drop).unwrap();
+    set("kind any");
+    (0..9).for_each(|number| set(&format!("devices c{number} any")));
+    for (name, count) in [("a", 8), ("b", 8), ("c", 8), ("d", 8), ("e", 9)] {
+        let offered: Vec<String> = (0..count).map(|number| format!("d{number}=m")).collect();
+        set(&format!("slice {name} node={name} {}", offered.join(" ")));
+        nodes.push(Node::read(&node(&[name])).unwrap());
+    }
+    let claims: Vec<String> = (0..9).map(|number| format!("device=c{number}")).collect();
+    let pod = pod(&["p"].into_iter().chain(claims.iter().map(String::as_str)).collect::<Vec<_>>());
+    let wanted = all.want(&pod).unwrap().unwrap();
+    let tried = |node| (wanted.fits(&all, node).is_ok(), wanted.spare.load(Ordering::Relaxed) > 0);
+    let tried: Vec<_> = nodes.iter().map(tried).collect();
+    assert_eq!(tried, [(false, true), (false, true), (false, true), (false, false), (true, false)]);
 }
 
 /// D2.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use api::quantity::QuantityError;
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
@@ -10,7 +11,7 @@ use k8s_openapi::api::resource::v1::{
     DeviceConstraint, DeviceRequest, DeviceToleration, ResourceClaimConsumerReference,
 };
 
-use super::allocate::{Ask, Given, Request};
+use super::allocate::{Ask, Given, Request, SPARE_STEPS};
 use super::extended::{self, Extended};
 use super::shares::{self, Amounts};
 use super::stored::{Claim, Readiness, expressions};
@@ -43,6 +44,8 @@ pub struct Wanted {
     /// Of those that have no devices yet.
     asks: Vec<Ask>,
     extended: Option<Extended>,
+    /// What searches have left of [`SPARE_STEPS`].
+    pub(super) spare: Arc<AtomicUsize>,
 }
 
 fn objection(why: impl Into<String>) -> Objection {
@@ -119,7 +122,7 @@ impl Devices {
             self.judge(expression, &mut left).map_err(objection)?;
         }
         let is_any = !claims.is_empty() || extended.is_some();
-        Ok(is_any.then_some(Wanted { uid, name, claims, asks, extended }))
+        Ok(is_any.then_some(Wanted { uid, name, claims, asks, extended, spare: Arc::new(SPARE_STEPS.into()) }))
     }
 
     /// The claims that a pod names.
@@ -229,7 +232,7 @@ impl Wanted {
             Some(more) => Cow::Owned(self.asks.iter().cloned().chain([more]).collect::<Vec<_>>()),
             None => Cow::Borrowed(&self.asks),
         };
-        let given = if asks.is_empty() { Some(Vec::new()) } else { devices.allocate(&asks, node) };
+        let given = if asks.is_empty() { Some(Vec::new()) } else { devices.allocate(&asks, node, &self.spare) };
         let given = given.ok_or(Unfit::Lacking)?;
         let is_near = |claim: &Claim| claim.nodes.as_ref().is_none_or(|nodes| nodes.matches(&node.name, &node.labels));
         let can_use = |(place, claim): &(String, Arc<Claim>)| is_near(claim) && !devices.is_hopeless(place, claim);
