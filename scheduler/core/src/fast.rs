@@ -38,6 +38,7 @@ pub(crate) mod tests;
 mod topology;
 mod usual;
 mod verdict;
+mod weight;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -224,7 +225,15 @@ impl Cluster {
     /// # Errors
     /// [`PodError`] if it can't be read; what was known of it stays.
     pub fn add_pod(&mut self, wire: &wire::Pod, node: &str) -> Result<Change, PodError> {
+        self.recycle();
         self.ledger.add_pod(wire, node)
+    }
+
+    /// Pods that come with a node and go again leave something behind, though nothing is ever decided.
+    fn recycle(&mut self) {
+        if self.ledger.recycle() {
+            self.latest.kind = None;
+        }
     }
 
     /// The pod that was just decided on goes to a node: [`Cluster::add_pod`], which needn't read it again.
@@ -240,7 +249,9 @@ impl Cluster {
 
     /// A pod went: what it was, if it was known.
     pub fn remove_pod(&mut self, uid: &str) -> Option<Resident> {
-        self.ledger.remove_pod(uid)
+        let removed = self.ledger.remove_pod(uid);
+        self.recycle();
+        removed
     }
 
     /// A pod that has no node yet is to have room on this one, or on none.

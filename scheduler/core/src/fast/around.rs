@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 pub(super) use self::scores::Scratch;
 use super::ledger::Ledger;
-use super::topology::{Domain, EMPTY, NONE};
+use super::topology::{Domain, EMPTY, NONE, NOWHERE};
 use super::{Group, Slot, Verdict, Wishes};
 use crate::filter::Plugin;
 use crate::pod::Placed;
@@ -73,6 +73,8 @@ pub(super) struct Around {
     numbers: BTreeMap<(Role, usize), usize>,
     /// By the groups' numbers.
     effects: Vec<Option<Effects>>,
+    /// How many there are of all groups together.
+    effect_count: usize,
     /// Sums by the order of constraints or terms, or in that of their finding.
     hard: Vec<(usize, Reach)>,
     soft: Vec<usize>,
@@ -93,6 +95,12 @@ fn filters_by_company(wishes: &Wishes) -> bool {
 /// Whether only pods matter to it that have an opinion themselves: so it is with most.
 fn is_indifferent(wishes: &Wishes) -> bool {
     wishes.hard.is_empty() && wishes.soft.is_empty() && wishes.pod.pod.affinity.is_empty()
+}
+
+/// One effect for each sum, however many terms a pod has of its key.
+fn merged(mut effects: Vec<(usize, i64)>) -> Effects {
+    effects.sort_unstable();
+    effects.chunk_by(|a, b| a.0 == b.0).map(|same| (same[0].0, same.iter().map(|(_, weight)| weight).sum())).collect()
 }
 
 impl Around {
@@ -181,6 +189,7 @@ impl Around {
         }
         if self.effects[at].is_none() {
             let found = self.find_effects(ledger, wishes, group);
+            self.effect_count += found.len();
             self.effects[at] = Some(found);
         }
         // It was just put there if it wasn't.
@@ -218,11 +227,12 @@ impl Around {
         let company = wanted.chain(required).filter(|_| cares(&wishes.pod));
         let more: Vec<(Role, &Term, i64)> = repels.chain(company).collect();
         for (role, term, weight) in more {
-            let sum = self.sum(ledger, role, &term.key);
-            found.push((sum, weight));
+            if ledger.topology(&term.key) != NOWHERE {
+                found.push((self.sum(ledger, role, &term.key), weight));
+            }
         }
         self.list();
-        found.into()
+        merged(found)
     }
 
     /// Notes new sums.
@@ -296,6 +306,12 @@ impl Around {
     /// Whether any node can be out, or liked better, because of pods elsewhere.
     pub(super) fn rejects(&self) -> bool {
         !(self.hard.is_empty() && self.near.is_empty() && self.far.is_empty() && self.repels.is_empty())
+    }
+
+    /// About how many bytes it takes.
+    pub(super) fn weight(&self) -> usize {
+        let sums = self.sums.iter().map(|sum| size_of::<Sum>() + size_of_val(&*sum.by_domain));
+        sums.sum::<usize>() + size_of_val(&*self.effects) + self.effect_count * size_of::<(usize, i64)>()
     }
 
     /// All sums that aren't 0, by role, topology and domain.

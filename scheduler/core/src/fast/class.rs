@@ -116,6 +116,11 @@ impl Class {
         self.attempts.clear();
     }
 
+    /// About how many bytes it takes beside its wishes.
+    pub(super) fn weight(&self) -> usize {
+        3 * size_of_val(&*self.verdicts) + size_of_val(&*self.attempts) + self.around.weight()
+    }
+
     /// Takes in what happened since the last time.
     pub(super) fn catch_up(&mut self, ledger: &mut Ledger) {
         let nodes = ledger.order().len();

@@ -12,51 +12,63 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 
 use super::class::Class;
+use super::weight::weight;
 use super::{Map, Wishes};
 
-/// Classes that are remembered, and verdicts of all of them together: two bytes each, three times.
+/// Classes that are remembered.
 const CLASSES_MAX: usize = 4096;
-const VERDICTS_MAX: usize = 1 << 25;
+/// Bytes that all of them may take in the smallest cluster, for each node more (a class has three verdicts of it), and at most.
+const WEIGHT_MIN: usize = 32 << 20;
+const NODE_WEIGHT: usize = 8 * CLASSES_MAX;
+const WEIGHT_MAX: usize = 256 << 20;
 /// Hashes that are kept of wishes that were met.
 const MET_MAX: usize = 4 * CLASSES_MAX;
 
-#[derive(Debug, Clone, Copy)]
-struct Use {
-    /// When the class was last asked for.
-    at: u64,
+#[derive(Debug, Clone)]
+pub(super) struct Kept {
+    class: Class,
+    /// When it was last asked for.
+    asked: u64,
     is_repeated: bool,
+    /// In bytes: its wishes, and all of it when it was last used.
+    wishes_weight: usize,
+    weight: usize,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Classes {
-    pub(super) all: Vec<Class>,
-    uses: Vec<Use>,
+    /// A class's number is the time at which it began.
+    pub(super) all: Map<u64, Kept>,
+    weight: usize,
     now: u64,
-    numbers: Map<Arc<Wishes>, usize>,
+    numbers: Map<Arc<Wishes>, u64>,
     /// By the hash of wishes without their requests, the class that was begun last; it may have given way since.
-    kin: Map<u64, usize>,
+    kin: Map<u64, u64>,
     met: HashSet<u64, FixedState>,
 }
 
 impl Classes {
-    /// Whether the class of a number is still that of these very wishes. If so, it was asked for.
-    pub(super) fn is_still(&mut self, number: usize, wishes: &Arc<Wishes>) -> bool {
-        let is_still = self.all.get(number).is_some_and(|class| Arc::ptr_eq(&class.wishes, wishes));
-        if is_still {
-            self.uses[number] = self.asked(true);
-        }
-        is_still
-    }
-
-    fn asked(&mut self, is_repeated: bool) -> Use {
+    /// Whether the class of a number is still there. If so, it was asked for.
+    pub(super) fn ask_for(&mut self, number: u64) -> bool {
+        let Some(kept) = self.all.get_mut(&number) else { return false };
         self.now += 1;
-        Use { at: self.now, is_repeated }
+        (kept.asked, kept.is_repeated) = (self.now, true);
+        true
     }
 
-    /// The number of the class of pods that want this, among so many nodes.
-    pub(super) fn of(&mut self, mut wishes: Wishes, nodes: usize) -> usize {
+    /// Lets somebody work with a class that was asked for since the last [`Classes::shed`], and weighs what comes of it.
+    pub(super) fn with<T>(&mut self, number: u64, work: impl FnOnce(&mut Class) -> T) -> T {
+        let Some(kept) = self.all.get_mut(&number) else { unreachable!("class {number} gave way") };
+        let done = work(&mut kept.class);
+        let weight = kept.wishes_weight + kept.class.weight();
+        self.weight = self.weight + weight - std::mem::replace(&mut kept.weight, weight);
+        done
+    }
+
+    /// The number of the class of pods that want this.
+    pub(super) fn of(&mut self, mut wishes: Wishes) -> u64 {
         if let Some(known) = self.numbers.get(&wishes).copied() {
-            self.uses[known] = self.asked(true);
+            self.ask_for(known);
             return known;
         }
         if self.met.len() >= MET_MAX {
@@ -65,28 +77,29 @@ impl Classes {
         }
         let (family, kin) = self.kin(&mut wishes);
         let is_repeated = !self.met.insert(FixedState::default().hash_one((family, &wishes.pod.pod.requests)));
-        let (wishes, asked) = (Arc::new(wishes), self.asked(is_repeated));
-        let number = match kin {
-            Some(kin) if !is_repeated && !self.uses[kin].is_repeated => {
-                self.numbers.remove(&self.all[kin].wishes);
-                self.uses[kin] = asked;
-                kin
-            }
-            Some(kin) => self.put(self.all[kin].clone(), asked, nodes),
-            None => self.put(Class::new(wishes.clone()), asked, nodes),
+        let (wishes_weight, wishes) = (weight(&wishes), Arc::new(wishes));
+        let class = match kin {
+            Some(kin) if !is_repeated && !self.all[&kin].is_repeated => self.remove(kin),
+            Some(kin) => Some(self.all[&kin].class.clone()),
+            None => None,
         };
-        self.all[number].request(wishes.clone());
-        self.kin.insert(family, number);
-        self.numbers.insert(wishes, number);
-        number
+        let mut class = class.unwrap_or_else(|| Class::new(wishes.clone()));
+        class.request(wishes.clone());
+        let weight = wishes_weight + class.weight();
+        self.weight += weight;
+        self.now += 1;
+        self.all.insert(self.now, Kept { class, asked: self.now, is_repeated, wishes_weight, weight });
+        self.kin.insert(family, self.now);
+        self.numbers.insert(wishes, self.now);
+        self.now
     }
 
     /// The hash of wishes without their requests, and a class that is kin to them. They are left as they were.
-    fn kin(&self, wishes: &mut Wishes) -> (u64, Option<usize>) {
+    fn kin(&self, wishes: &mut Wishes) -> (u64, Option<u64>) {
         let requests = std::mem::take(&mut wishes.pod.pod.requests);
         let family = FixedState::default().hash_one(&*wishes);
         let kin = self.kin.get(&family).copied().filter(|kin| {
-            let other = &*self.all[*kin].wishes;
+            let Some(other) = self.all.get(kin).map(|kept| &*kept.class.wishes) else { return false };
             wishes.pod.pod.requests.clone_from(&other.pod.pod.requests);
             // Other authors' plugins are shown the requests.
             wishes.pod.profile.plugins.is_empty() && wishes == other
@@ -95,16 +108,25 @@ impl Classes {
         (family, kin)
     }
 
-    /// Gives a class a number: if there are too many, that of the one that wasn't asked for the longest.
-    fn put(&mut self, class: Class, asked: Use, nodes: usize) -> usize {
-        if self.all.len() < (VERDICTS_MAX / (nodes + 1)).clamp(1, CLASSES_MAX) {
-            self.all.push(class);
-            self.uses.push(asked);
-            return self.all.len() - 1;
+    /// If there are too many for so many nodes, forgets those that weren't asked for the longest, until an eighth is free.
+    pub(super) fn shed(&mut self, nodes: usize) {
+        let weight_max = (WEIGHT_MIN + nodes * NODE_WEIGHT).min(WEIGHT_MAX);
+        if self.all.len() <= CLASSES_MAX && self.weight <= weight_max {
+            return;
         }
-        let oldest = (0..self.uses.len()).min_by_key(|number| self.uses[*number].at).unwrap_or(0);
-        self.numbers.remove(&self.all[oldest].wishes);
-        (self.all[oldest], self.uses[oldest]) = (class, asked);
-        oldest
+        let mut by_age: Vec<(u64, u64)> = self.all.iter().map(|(number, kept)| (kept.asked, *number)).collect();
+        by_age.sort_unstable();
+        for (_, oldest) in by_age {
+            if self.all.len() > CLASSES_MAX / 8 * 7 || self.weight > weight_max / 8 * 7 {
+                self.remove(oldest);
+            }
+        }
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Class> {
+        let kept = self.all.remove(&number)?;
+        self.numbers.remove(&kept.class.wishes);
+        self.weight -= kept.weight;
+        Some(kept.class)
     }
 }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1 as wire;
 use super::class::Own;
 use super::search::Search;
 use super::templates::Known;
-use super::{Cluster, Latest, Wishes};
+use super::{Cluster, Wishes};
 use crate::explain::{Explanation, unbound};
 use crate::extension::Proposal;
 use crate::failure::{Diagnosis, Failure, Objection};
@@ -24,9 +24,7 @@ const AUDITED_PODS_MAX: usize = 512;
 impl Cluster {
     /// What a pod wants; `None` if that can't be read.
     pub fn wishes(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Option<Arc<Wishes>> {
-        self.latest = Latest::default();
-        let known = self.known_class(pod, defaults).or_else(|| self.read(pod, defaults).ok());
-        known.map(|(_, wishes)| wishes)
+        self.class_of(pod, defaults).ok().map(|(_, wishes)| wishes)
     }
 
     /// Decides where a pod goes, as [`crate::oracle::schedule`] does, but keeps no scores.
@@ -109,42 +107,44 @@ impl Cluster {
         defaults: &SpreadDefaults,
         ask: impl FnOnce(&mut Search<'_>, &mut usize, Option<Objection>) -> T,
     ) -> Result<T, Refusal> {
-        self.latest.uid.clear();
-        self.latest.kind = None;
-        let (class, _) = match self.known_class(pod, defaults) {
-            Some(known) => known,
-            None => self.read(pod, defaults)?,
-        };
+        let (class, _) = self.class_of(pod, defaults)?;
         let devices = self.want_devices(pod);
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         let nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
-        self.ledger.recycle();
-        let class = &mut self.classes.all[class];
-        class.catch_up(&mut self.ledger);
-        let is_small = self.ledger.node_count() <= AUDITED_NODES_MAX && self.ledger.pod_count() <= AUDITED_PODS_MAX;
-        if is_small {
-            self.ledger.audit();
-            class.audit(&mut self.ledger);
-        }
-        let nominated = nominated.and_then(|name| self.ledger.slot(name));
-        let (wanted, devices, before) = match (self.ledger.want(pod, self.profiles.of(pod).filters), devices) {
-            (Ok(wanted), Ok(devices)) => (wanted, devices, None),
-            (Err(objection), _) | (_, Err(objection)) => (None, None, Some(objection)),
-        };
-        let stock = devices.as_ref().and_then(|wanted| self.ledger.take_stock(wanted));
-        let own = Own { uid, room: self.ledger.room(uid), wanted: wanted.as_ref(), devices: devices.as_ref(), stock };
-        let (ledger, budgets, found) = (&mut self.ledger, &self.budgets, &mut self.found);
-        found.clear();
-        Ok(ask(&mut Search { ledger, class, budgets, found, own, nominated, out: 0 }, &mut self.next_start, before))
+        self.recycle();
+        let Self { classes, ledger, budgets, found, profiles, next_start, .. } = self;
+        Ok(classes.with(class, |class| {
+            class.catch_up(ledger);
+            if ledger.node_count() <= AUDITED_NODES_MAX && ledger.pod_count() <= AUDITED_PODS_MAX {
+                ledger.audit();
+                class.audit(ledger);
+            }
+            let nominated = nominated.and_then(|name| ledger.slot(name));
+            let (wanted, devices, before) = match (ledger.want(pod, profiles.of(pod).filters), devices) {
+                (Ok(wanted), Ok(devices)) => (wanted, devices, None),
+                (Err(objection), _) | (_, Err(objection)) => (None, None, Some(objection)),
+            };
+            let stock = devices.as_ref().and_then(|wanted| ledger.take_stock(wanted));
+            let own = Own { uid, room: ledger.room(uid), wanted: wanted.as_ref(), devices: devices.as_ref(), stock };
+            found.clear();
+            ask(&mut Search { ledger, class, budgets, found, own, nominated, out: 0 }, next_start, before)
+        }))
     }
 
-    /// The number of a pod's class and all that it wants, if one like it was read.
-    fn known_class(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Option<(usize, Arc<Wishes>)> {
+    /// The number of a pod's class, and all that it wants.
+    fn class_of(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Result<(u64, Arc<Wishes>), Refusal> {
+        self.latest.uid.clear();
+        self.latest.kind = None;
+        self.classes.shed(self.ledger.node_count());
+        self.known_class(pod, defaults).map_or_else(|| self.read(pod, defaults), Ok)
+    }
+
+    /// The same, if one like it was read.
+    fn known_class(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Option<(u64, Arc<Wishes>)> {
         let (uid, node) = (pod.metadata.uid.as_ref()?, pod.spec.as_ref()?.node_name.as_ref());
         if uid.is_empty() || node.is_some_and(|node| !node.is_empty()) {
             return None;
         }
-        let nodes = self.ledger.node_count();
         let template = self.ledger.templates.find(pod)?;
         let known = &mut template.wishes;
         // Which resources are devices may be known better by now.
@@ -153,22 +153,21 @@ impl Cluster {
         }
         self.latest.kind = Some((template.group, template.shape));
         self.latest.uid.push_str(uid);
-        if !self.classes.is_still(known.class, &known.essence) {
-            known.class = self.classes.of(Wishes::clone(&known.essence), nodes);
-            known.essence = self.classes.all[known.class].wishes.clone();
+        if !self.classes.ask_for(known.class) {
+            known.class = self.classes.of(Wishes::clone(&known.essence));
         }
         Some((known.class, known.wishes.clone()))
     }
 
     /// The same by reading the pod, which is kept as an example.
-    fn read(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Result<(usize, Arc<Wishes>), Refusal> {
+    fn read(&mut self, pod: &wire::Pod, defaults: &SpreadDefaults) -> Result<(u64, Arc<Wishes>), Refusal> {
         let mut read = Incoming::read(pod, self.profiles.of(pod), defaults)?;
         read.forget_itself();
         let is_example = read.node_name.is_none() && pod.metadata.deletion_timestamp.is_none();
         let wishes = Arc::new(Wishes::new(read));
-        let class = self.classes.of(self.ledger.opinions.essence(&wishes), self.ledger.node_count());
+        let class = self.classes.of(self.ledger.opinions.essence(&wishes));
         if is_example {
-            let essence = self.classes.all[class].wishes.clone();
+            let essence = self.classes.with(class, |class| class.wishes.clone());
             self.ledger.keep(pod, Known { defaults: defaults.clone(), wishes: wishes.clone(), essence, class });
         }
         Ok((class, wishes))

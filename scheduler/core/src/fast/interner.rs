@@ -7,14 +7,18 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use super::Map;
+use super::weight::weight;
 
-/// So many unused values are kept in any case.
-const IDLE_MIN: usize = 1024;
+/// So many bytes of unused values are kept in any case: a thousand usual ones.
+const IDLE_MIN: usize = 1 << 20;
+/// What a value weighs at least, so that there aren't many more unused numbers than used ones.
+const WEIGHT_MIN: usize = 1 << 10;
 
 #[derive(Debug, Clone)]
 struct Entry<T> {
     value: Arc<T>,
     uses: usize,
+    weight: usize,
 }
 
 /// Values in use, each with its number.
@@ -23,12 +27,14 @@ pub(super) struct Interner<T> {
     numbers: Map<Arc<T>, u32>,
     entries: Vec<Option<Entry<T>>>,
     free: Vec<u32>,
+    /// What all values weigh, and those that nobody uses.
+    weight: usize,
     idle: usize,
 }
 
 impl<T> Default for Interner<T> {
     fn default() -> Self {
-        Self { numbers: Map::default(), entries: Vec::new(), free: Vec::new(), idle: 0 }
+        Self { numbers: Map::default(), entries: Vec::new(), free: Vec::new(), weight: 0, idle: 0 }
     }
 }
 
@@ -39,8 +45,9 @@ impl<T: Eq + Hash> Interner<T> {
             self.again(number);
             return number;
         }
-        let value = Arc::new(value);
-        let entry = Some(Entry { value: value.clone(), uses: 1 });
+        let (weight, value) = (weight(&value).max(WEIGHT_MIN), Arc::new(value));
+        self.weight += weight;
+        let entry = Some(Entry { value: value.clone(), uses: 1, weight });
         let number = match self.free.pop() {
             Some(number) => {
                 self.entries[number as usize] = entry;
@@ -58,7 +65,7 @@ impl<T: Eq + Hash> Interner<T> {
     /// A value that has a number has one more user.
     pub(super) fn again(&mut self, number: u32) {
         if let Some(entry) = self.entries.get_mut(number as usize).and_then(Option::as_mut) {
-            self.idle -= usize::from(entry.uses == 0);
+            self.idle -= if entry.uses == 0 { entry.weight } else { 0 };
             entry.uses += 1;
         }
     }
@@ -67,7 +74,7 @@ impl<T: Eq + Hash> Interner<T> {
     pub(super) fn release(&mut self, number: u32) {
         if let Some(entry) = self.entries.get_mut(number as usize).and_then(Option::as_mut) {
             entry.uses -= 1;
-            self.idle += usize::from(entry.uses == 0);
+            self.idle += if entry.uses == 0 { entry.weight } else { 0 };
         }
     }
 
@@ -90,9 +97,9 @@ impl<T: Eq + Hash> Interner<T> {
         self.entries.iter().flatten().filter(|entry| entry.uses > 0).map(|entry| &*entry.value)
     }
 
-    /// If most values are unused, forgets those. Whether it did: their numbers stand for others from now on.
+    /// If unused values outweigh the others, forgets them. Whether it did: their numbers stand for others from now on.
     pub(super) fn recycle(&mut self) -> bool {
-        if self.idle < IDLE_MIN.max(self.numbers.len() - self.idle) {
+        if self.idle < IDLE_MIN.max(self.weight - self.idle) {
             return false;
         }
         for (number, entry) in self.entries.iter_mut().enumerate() {
@@ -101,7 +108,7 @@ impl<T: Eq + Hash> Interner<T> {
                 self.free.push(u32::try_from(number).unwrap_or(u32::MAX));
             }
         }
-        self.idle = 0;
+        self.weight -= std::mem::take(&mut self.idle);
         true
     }
 }

@@ -198,7 +198,7 @@ impl Ledger {
         nodes.filter_map(|(site, slot)| site.node.as_ref().map(|(node, _)| (slot, node)))
     }
 
-    /// The topology of a label's key.
+    /// The topology of a label's key; [`NOWHERE`](super::topology::NOWHERE) if no node has it.
     pub(super) fn topology(&mut self, key: &str) -> usize {
         let nodes = self.sites.iter().zip(0..);
         let labels = nodes.filter_map(|(site, slot)| site.node.as_ref().map(|(node, _)| (slot, &node.labels)));
@@ -337,12 +337,17 @@ impl Ledger {
         self.positions.get(slot as usize).filter(|position| **position != u32::MAX).map(|position| *position as usize)
     }
 
-    /// Gives numbers that nobody uses any more to others. To be called between decisions.
-    pub(super) fn recycle(&mut self) {
-        self.shapes.recycle();
-        if self.groups.recycle() | self.topologies.recycle(self.nodes) {
+    /// Gives numbers that nobody uses any more to others. To be called between decisions. Whether it gave any.
+    pub(super) fn recycle(&mut self) -> bool {
+        let (shapes, groups) = (self.shapes.recycle(), self.groups.recycle());
+        let topologies = self.topologies.are_stale(self.nodes);
+        if topologies {
+            self.topologies = Topologies::among(self.nodes().map(|(_, node)| &node.labels));
+        }
+        if groups || topologies {
             self.opinions = Opinions::of(self.groups.values());
             self.epochs.places += 1;
         }
+        shapes || groups || topologies
     }
 }

@@ -10,15 +10,20 @@
 //! Checked by: fast/tests.rs.
 
 use std::hash::BuildHasher as _;
+use std::io;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
 use super::{Map, Wishes};
+use crate::labels::Labels;
 use crate::spread::SpreadDefaults;
 
 /// Examples that are kept.
 const EXAMPLES_MAX: usize = 1024;
+/// The length as JSON of all of them, and of one: a larger pod is read each time. In memory they take up to thirty times that.
+const LENGTH_MAX: usize = 2 << 20;
+const EXAMPLE_LENGTH_MAX: usize = LENGTH_MAX / 16;
 
 /// What a pod wants if it is spread by these defaults.
 #[derive(Debug, Clone)]
@@ -27,20 +32,59 @@ pub(super) struct Known {
     pub(super) wishes: Arc<Wishes>,
     /// What of them makes its class, and the number which that had last.
     pub(super) essence: Arc<Wishes>,
-    pub(super) class: usize,
+    pub(super) class: u64,
+}
+
+/// What others are compared with of a pod.
+#[derive(Debug, Clone)]
+pub(super) struct Example {
+    key: u64,
+    namespace: Option<String>,
+    labels: Option<Labels>,
+    spec: PodSpec,
+    /// Of its labels and its spec, as JSON.
+    length: usize,
+}
+
+/// Counts bytes, up to those of an example.
+struct Length(usize);
+
+impl io::Write for Length {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len();
+        if self.0 > EXAMPLE_LENGTH_MAX { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(bytes.len()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Example {
+    /// `None` if the pod is too large to be one.
+    pub(super) fn of(pod: &Pod) -> Option<Self> {
+        let (metadata, spec, mut length) = (&pod.metadata, pod.spec.as_ref()?, Length(0));
+        serde_json::to_writer(&mut length, &(&metadata.labels, spec)).ok()?;
+        let (namespace, labels) = (metadata.namespace.clone(), metadata.labels.clone());
+        Some(Self { key: key(pod), namespace, labels, spec: spec.clone(), length: length.0 })
+    }
 }
 
 /// What was read of an example.
 #[derive(Debug, Clone)]
 pub(super) struct Template {
-    example: Pod,
+    example: Example,
     pub(super) group: u32,
     pub(super) shape: u32,
     pub(super) wishes: Known,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Templates(Map<u64, Template>);
+pub(super) struct Templates {
+    by_key: Map<u64, Template>,
+    /// Of all examples.
+    length: usize,
+}
 
 /// Most often the same for pods that are alike and for no others.
 fn key(pod: &Pod) -> u64 {
@@ -85,26 +129,31 @@ fn is_like(a: &PodSpec, b: &PodSpec) -> bool {
 impl Templates {
     /// The template of a pod that isn't being deleted.
     pub(super) fn find(&mut self, pod: &Pod) -> Option<&mut Template> {
-        let found = self.0.get_mut(&key(pod))?;
+        let found = self.by_key.get_mut(&key(pod))?;
         let (metadata, example) = (&pod.metadata, &found.example);
         let is_like = metadata.deletion_timestamp.is_none()
-            && metadata.namespace == example.metadata.namespace
-            && metadata.labels == example.metadata.labels
-            && pod.spec.as_ref().zip(example.spec.as_ref()).is_some_and(|(pod, example)| is_like(example, pod));
+            && metadata.namespace == example.namespace
+            && metadata.labels == example.labels
+            && pod.spec.as_ref().is_some_and(|spec| is_like(&example.spec, spec));
         is_like.then_some(found)
     }
 
     /// Keeps an example that can be scheduled, with what was read of it. Returns those that are forgotten: whoever stored
     /// that has to let it go.
-    pub(super) fn keep(&mut self, example: &Pod, (group, shape): (u32, u32), wishes: Known) -> Vec<Template> {
-        let mut forgotten = if self.0.len() >= EXAMPLES_MAX { self.clear() } else { Vec::new() };
-        let template = Template { example: example.clone(), group, shape, wishes };
-        forgotten.extend(self.0.insert(key(example), template));
+    pub(super) fn keep(&mut self, example: Example, (group, shape): (u32, u32), wishes: Known) -> Vec<Template> {
+        let is_full = self.by_key.len() >= EXAMPLES_MAX || self.length + example.length > LENGTH_MAX;
+        let mut forgotten = if is_full { self.clear() } else { Vec::new() };
+        self.length += example.length;
+        if let Some(replaced) = self.by_key.insert(example.key, Template { example, group, shape, wishes }) {
+            self.length -= replaced.example.length;
+            forgotten.push(replaced);
+        }
         forgotten
     }
 
     /// Forgets and returns all.
     pub(super) fn clear(&mut self) -> Vec<Template> {
-        self.0.drain().map(|(_, template)| template).collect()
+        self.length = 0;
+        self.by_key.drain().map(|(_, template)| template).collect()
     }
 }

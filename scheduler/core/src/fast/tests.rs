@@ -1,5 +1,6 @@
 //! The fast scheduler against the oracle, on random histories in the words of [`crate::scenario`].
 
+mod classes;
 mod scarce;
 
 use std::fmt::Write as _;
@@ -467,32 +468,6 @@ fn decides_as_the_oracle_on_few_nodes() {
 #[test]
 fn decides_as_the_oracle_on_many_nodes() {
     compare(12_000, 160, 400);
-}
-
-/// O1: labels part pods into classes only once somebody selects by them.
-#[test]
-fn pods_that_differ_in_a_label_that_nobody_heeds_are_one_class() {
-    let mut both = Both::default();
-    let mut classes_after = |lines: &[&str]| {
-        lines.iter().for_each(|line| both.take(line).expect("the same decision"));
-        both.fast.classes.all.len()
-    };
-    classes_after(&["node a label.host=a", "node b label.host=b"]);
-    assert_eq!(classes_after(&["schedule p label.index=0", "schedule q label.index=1"]), 1);
-    classes_after(&["pod shy a far=host:index=1"]);
-    assert_eq!(classes_after(&["schedule r label.index=1", "schedule s label.index=0"]), 3);
-}
-
-#[test]
-fn amounts_that_are_asked_for_once_share_a_class_and_those_that_come_again_get_their_own() {
-    let mut both = Both::default();
-    ["node a cpu=1", "node b cpu=100"].iter().for_each(|line| both.take(line).expect("a node"));
-    let mut classes_after = |amounts: &[u32]| {
-        amounts.iter().for_each(|cpu| both.take(&format!("schedule p cpu={cpu}")).expect("the same decision"));
-        both.fast.classes.all.len()
-    };
-    assert_eq!(classes_after(&[1, 2, 3, 4]), 1);
-    assert_eq!(classes_after(&[1, 2, 1, 2]), 3);
 }
 
 /// A class that missed a pod decides nothing.

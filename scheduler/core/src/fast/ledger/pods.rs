@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1 as wire;
 
 use super::{Change, Ledger, Record, Resident, Site, Uid};
-use crate::fast::templates::{Known, Template};
+use crate::fast::templates::{Example, Known, Template};
 use crate::fast::{Group, Shape, Slot, journal};
 use crate::pod::{self, Placed, PodError};
 use crate::resources::Load;
@@ -62,8 +62,9 @@ impl Ledger {
         })
     }
 
-    /// Keeps a pod that can be scheduled as an example of others.
-    pub(in crate::fast) fn keep(&mut self, example: &wire::Pod, wishes: Known) {
+    /// Keeps a pod that can be scheduled as an example of others, unless it is too large.
+    pub(in crate::fast) fn keep(&mut self, pod: &wire::Pod, wishes: Known) {
+        let Some(example) = Example::of(pod) else { return };
         let Placed { namespace, labels, affinity, priority, requests, ports, .. } = wishes.wishes.pod.pod.clone();
         let group = self.take_group(Group { namespace, labels, affinity, terminating: false });
         let shape = self.shapes.take(Shape { priority, requests, ports });
