@@ -8,6 +8,7 @@
 
 mod behavior;
 mod custom;
+mod question;
 mod status;
 mod usage;
 
@@ -20,7 +21,7 @@ use serde_json::{Value, json};
 
 use crate::write::{Target, Write};
 pub use behavior::Memory;
-pub use custom::selector_text;
+pub use question::{Question, Series, questions};
 use status::Report;
 use usage::{Sample, Use};
 
@@ -49,9 +50,8 @@ pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
     /// The names of other autoscalers whose targets have some of those pods.
     pub rivals: Vec<String>,
-    /// For each of the autoscaler's metrics, the items that its API lists, or why it doesn't: `metrics.k8s.io` of resources,
-    /// `custom.metrics.k8s.io` of pods and objects, `external.metrics.k8s.io` of the rest.
-    pub metrics: Vec<Result<Vec<Value>, String>>,
+    /// For each of its [`questions`], the items that the API lists, or why it doesn't.
+    pub answers: BTreeMap<Question, Result<Vec<Value>, String>>,
     /// Now, in seconds since the epoch.
     pub now: i64,
 }
@@ -164,8 +164,10 @@ fn measured(observed: &Observed, scale: &Scale, report: &mut Report) -> Option<i
     }
     let metrics = observed.autoscaler.spec.metrics.as_deref().unwrap_or_default();
     let (mut best, mut unknown): (Option<Proposal>, Option<Unknown>) = (None, None);
-    for (metric, items) in metrics.iter().zip(&observed.metrics) {
-        match propose(observed, metric, items.as_deref().map_err(String::as_str), scale.replicas) {
+    for metric in metrics {
+        let answer = observed.answers.get(&Question::of(metric));
+        let items = answer.map_or(Err("it wasn't asked for"), |items| items.as_deref().map_err(String::as_str));
+        match propose(observed, metric, items, scale.replicas) {
             Ok(proposal) => {
                 report.metrics.push(proposal.status.clone());
                 if best.as_ref().is_none_or(|best| proposal.replicas > best.replicas) {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use api::selector::labels::Selector;
 use controllers_core::Write;
-use controllers_core::autoscaler::{self, EVERY, Memory, Observed, Scale, selector_text};
+use controllers_core::autoscaler::{self, EVERY, Memory, Observed, Question, Scale};
 use controllers_core::queue::Key;
 use http::Request;
-use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec};
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
@@ -86,17 +86,17 @@ pub(crate) async fn keep(
     let of = |pod: &Pod| pod.metadata.labels.clone().unwrap_or_default();
     pods.retain(|pod| selects.as_ref().is_some_and(|selector| selector.matches(&of(pod))));
     let rivals = memories.claim(&autoscaler.metadata, selects, &pods);
-    let (mut metrics, wanted) = (Vec::new(), autoscaler.spec.metrics.as_deref().unwrap_or_default());
-    for some in wanted.chunks(METRICS_AT_ONCE) {
-        let asked = some.iter().map(async |metric| {
-            let path = path(&writer.kinds, metric, &namespace, selector)?;
+    let mut answers = BTreeMap::new();
+    for some in autoscaler::questions(&autoscaler).chunks(METRICS_AT_ONCE) {
+        let asked = some.iter().map(async |question| {
+            let path = path(&writer.kinds, question, &namespace, selector)?;
             items(&writer, &path).await.map_err(|error| error.to_string())
         });
-        metrics.extend(futures::future::join_all(asked).await);
+        answers.extend(some.iter().cloned().zip(futures::future::join_all(asked).await));
     }
     let now = jiff::Timestamp::now().as_second();
     let uid = autoscaler.metadata.uid.clone().unwrap_or_default();
-    let observed = Observed { autoscaler, scale: scale.map(|(scale, _)| scale), pods, rivals, metrics, now };
+    let observed = Observed { autoscaler, scale: scale.map(|(scale, _)| scale), pods, rivals, answers, now };
     let writes = autoscaler::reconcile(&observed, memories.decisions.lock().entry(uid.clone()).or_default());
     let (scaling, rest) = writes.split_at(usize::from(matches!(writes.first(), Some(Write::PatchScale(..)))));
     let (_, scaled) = execute(&writer, scaling).await;
@@ -129,30 +129,30 @@ async fn scale(
     Ok((scale, selector))
 }
 
-/// Where a metric's values are; `pods` selects the target's.
-fn path(kinds: &Kinds, metric: &MetricSpec, namespace: &str, pods: &str) -> Result<String, String> {
+/// Where a question is answered; `pods` selects the target's.
+fn path(kinds: &Kinds, question: &Question, namespace: &str, pods: &str) -> Result<String, String> {
     let (custom, pods) = (format!("/apis/custom.metrics.k8s.io/v1beta2/namespaces/{namespace}"), escaped(pods));
-    let (place, named, query) = match (&metric.pods, &metric.object, &metric.external) {
-        (Some(source), ..) => {
-            (format!("{custom}/pods/*"), &source.metric, format!("labelSelector={pods}&metricLabelSelector"))
+    let (place, series, query) = match question {
+        Question::Pods(series) => {
+            (format!("{custom}/pods/*"), series, format!("labelSelector={pods}&metricLabelSelector"))
         }
-        (_, Some(source), _) => {
-            let object = &source.described_object;
-            let resource = kinds.qualified(object.api_version.as_deref().unwrap_or("v1"), &object.kind);
-            let place = match resource.map_err(|error| error.to_string())?.as_str() {
+        Question::Object(version, kind, name, series) => {
+            let place = match kinds.qualified(version, kind).map_err(|error| error.to_string())?.as_str() {
                 "namespaces" => format!("{custom}/metrics"),
-                resource => format!("{custom}/{resource}/{}", escaped(&object.name)),
+                resource => format!("{custom}/{resource}/{}", escaped(name)),
             };
-            (place, &source.metric, "metricLabelSelector".to_owned())
+            (place, series, "metricLabelSelector".to_owned())
         }
-        (.., Some(source)) => (
+        Question::External(series) => (
             format!("/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}"),
-            &source.metric,
+            series,
             "labelSelector".to_owned(),
         ),
-        _ => return Ok(format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods?labelSelector={pods}")),
+        Question::Usage => {
+            return Ok(format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods?labelSelector={pods}"));
+        }
     };
-    Ok(format!("{place}/{}?{query}={}", escaped(&named.name), escaped(&selector_text(named)?)))
+    Ok(format!("{place}/{}?{query}={}", escaped(&series.name), escaped(series.selector.as_ref()?)))
 }
 
 async fn items(writer: &Writer, path: &str) -> Result<Vec<Value>, ExecuteError> {
@@ -187,7 +187,7 @@ mod tests {
             "target": {"type": "Value"}, "describedObject": ingress});
         let paths = ["pods", "object", "external"].map(|kind| {
             let metric = serde_json::from_value(serde_json::json!({"type": kind, kind: source})).expect("a metric");
-            path(&Kinds::default(), &metric, "a", "app=web").expect("a path")
+            path(&Kinds::default(), &Question::of(&metric), "a", "app=web").expect("a path")
         });
         let expected = [
             "/apis/custom.metrics.k8s.io/v1beta2/namespaces/a/pods/*/hits?labelSelector=app%3Dweb&metricLabelSelector=verb%3DGET",

@@ -1,23 +1,13 @@
 //! Metrics that adapters serve: of each pod, of one object, or of something outside the cluster.
 
 use api::quantity::{Format, Quantity};
-use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec, MetricTarget, MetricValueStatus};
+use k8s_openapi::api::autoscaling::v2::{MetricSpec, MetricTarget, MetricValueStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Wire;
 use serde_json::Value;
 
 use super::usage::{Sample, Use, milli};
 use super::{Observed, Proposal, status};
 use crate::pods::{phase, ready_since};
-
-/// Which series of a metric are meant, as a query says it; empty: all.
-///
-/// # Errors
-/// Why its selector can't be read.
-pub fn selector_text(metric: &MetricIdentifier) -> Result<String, String> {
-    let Some(selector) = &metric.selector else { return Ok(String::new()) };
-    let read = api::selector::labels::from_label_selector(&crate::write::json(selector));
-    read.map(|selector| selector.to_string()).map_err(|error| error.to_string())
-}
 
 pub(super) fn propose(
     observed: &Observed,

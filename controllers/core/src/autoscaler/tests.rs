@@ -48,13 +48,9 @@ impl World {
             scale: Ok(Scale { replicas: self.replicas, version: "7".to_owned(), has_selector: true }),
             pods: (0..self.uses.len()).map(|number| pod(number, 3600)).collect(),
             rivals: Vec::new(),
-            metrics: self
-                .autoscaler
-                .spec
-                .metrics
-                .iter()
-                .flatten()
-                .map(|_| Ok(self.uses.iter().enumerate().filter_map(sample).collect()))
+            answers: questions(&self.autoscaler)
+                .into_iter()
+                .map(|question| (question, Ok(self.uses.iter().enumerate().filter_map(sample).collect())))
                 .collect(),
             now: self.now,
         }
@@ -243,7 +239,8 @@ fn what_adapters_measure_counts_as_well() {
             json!({"metric": {"name": "m"}, "target": target, "describedObject": {"kind": "Ingress", "name": "i"}});
         let mut world = World::new(&json!({"metrics": [{"type": kind, kind.to_lowercase(): source}]}), &[None; 2]);
         let item = |(at, value)| json!({"describedObject": {"name": format!("p{at}")}, "value": value});
-        world.see(&Observed { metrics: vec![Ok(values.iter().enumerate().map(item).collect())], ..world.observed() })
+        let answer = (questions(&world.autoscaler).remove(0), Ok(values.iter().enumerate().map(item).collect()));
+        world.see(&Observed { answers: [answer].into(), ..world.observed() })
     };
     let (each, all) =
         (|| json!({"type": "AverageValue", "averageValue": "10"}), || json!({"type": "Value", "value": "10"}));
@@ -252,6 +249,28 @@ fn what_adapters_measure_counts_as_well() {
     assert_eq!(replicas("External", each(), &[]), 2, "A2");
     assert_eq!(replicas("Object", all(), &["15"]), 3);
     assert_eq!(replicas("Pods", each(), &["30", "10"]), 4);
+}
+
+#[test]
+fn what_many_metrics_need_is_asked_once_and_each_gets_its_own_answer() {
+    let each = |value: &str| json!({"type": "AverageValue", "averageValue": value});
+    let used = |name: &str| json!({"type": "Resource", "resource": {"name": name, "target": each("1")}});
+    let queued = |queue: &str, value: &str| {
+        let metric = json!({"name": "waiting", "selector": {"matchLabels": {"queue": queue}}});
+        json!({"type": "External", "external": {"metric": metric, "target": each(value)}})
+    };
+    let metrics = [queued("b", "10"), used("cpu"), queued("a", "10"), used("memory"), queued("b", "20"), used("cpu")];
+    let mut world = World::new(&json!({"metrics": metrics}), &[Some("1"); 2]);
+    let of = |selector: &str| Question::External(Series { name: "waiting".into(), selector: Ok(selector.into()) });
+    assert_eq!(questions(&world.autoscaler), [Question::Usage, of("queue=a"), of("queue=b")]);
+    let mut observed = world.observed();
+    observed.answers.insert(of("queue=a"), Ok(vec![json!({"value": "10"})]));
+    observed.answers.insert(of("queue=b"), Ok(vec![json!({"value": "40"})]));
+    assert_eq!(world.see(&observed), 4);
+    let status = crate::write::json(&world.autoscaler.status);
+    let told = status["currentMetrics"].as_array().into_iter().flatten();
+    let told: Value = told.map(|metric| metric["external"]["current"]["averageValue"].clone()).collect();
+    assert_eq!(told, json!(["20", null, "5", null, "20", null]));
 }
 
 #[test]
