@@ -71,6 +71,8 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         return Vec::new();
     }
     let (mut writes, mut statuses, mut is_new, mut created) = (Vec::new(), Vec::new(), false, 0);
+    // Upstream tells of the first failure alone, too. A pod may have thousands.
+    let mut is_told = false;
     for claim in named(pod) {
         let Some(wanted) = &claim.resource_claim_template_name else { continue };
         let known = made(pod, claim);
@@ -79,17 +81,9 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         if !claims.iter().any(|claim| claim.metadata.name.as_ref() == Some(&name)) {
             let Some(template) = templates.iter().find(|template| template.metadata.name.as_ref() == Some(wanted))
             else {
-                let message = format!("PodResourceClaim {}: resource claim template {wanted:?} not found", claim.name);
-                writes.push(event::<Pod>(
-                    &pod.metadata,
-                    Said {
-                        by: "resource_claim",
-                        is_warning: true,
-                        reason: "FailedResourceClaimCreation",
-                        message: &message,
-                        now,
-                    },
-                ));
+                if !std::mem::replace(&mut is_told, true) {
+                    writes.push(no_template(pod, &claim.name, wanted, now));
+                }
                 continue;
             };
             if created < CLAIMS_AT_ONCE {
@@ -108,6 +102,12 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
         writes.extend(claims.iter().filter_map(|claim| reserve(pod, claim)));
     }
     writes
+}
+
+fn no_template(pod: &Pod, claim: &str, template: &str, now: &str) -> Write {
+    let message = &format!("PodResourceClaim {claim}: resource claim template {template:?} not found");
+    let said = Said { by: "resource_claim", is_warning: true, reason: "FailedResourceClaimCreation", message, now };
+    event::<Pod>(&pod.metadata, said)
 }
 
 /// V2. Both names are shortened alike if they are too long together.
@@ -252,14 +252,26 @@ mod tests {
         assert_eq!(claims_of(&seen.pod), BTreeSet::from([name, "mine"]));
     }
 
-    #[test]
-    fn many_claims_are_all_named_and_made_a_few_at_a_time() {
+    /// A new pod with so many claims of one template.
+    fn many(count: usize) -> Observed {
         let claims: Value =
-            (0..100).map(|n| json!({"name": format!("c{n}"), "resourceClaimTemplateName": "t"})).collect();
+            (0..count).map(|n| json!({"name": format!("c{n}"), "resourceClaimTemplateName": "t"})).collect();
         let pod = from_value(json!({"metadata": {"name": "p"}, "spec": {"containers": [], "resourceClaims": claims}}));
         let template = from_value(json!({"metadata": {"name": "t"}, "spec": {"spec": {}}}));
         let (pod, template) = (Arc::new(pod.expect("a pod")), Arc::new(template.expect("a template")));
-        let writes = reconcile(&Observed { pod, claims: vec![], templates: vec![template], now: String::new() });
+        Observed { pod, claims: vec![], templates: vec![template], now: String::new() }
+    }
+
+    #[test]
+    fn of_many_claims_without_a_template_the_first_is_told_of() {
+        let writes = reconcile(&Observed { templates: vec![], ..many(100) });
+        let [Write::Create(told)] = writes.as_slice() else { panic!("{} writes", writes.len()) };
+        assert_eq!(told["message"], r#"PodResourceClaim c0: resource claim template "t" not found"#);
+    }
+
+    #[test]
+    fn many_claims_are_all_named_and_made_a_few_at_a_time() {
+        let writes = reconcile(&many(100));
         let [made @ .., Write::PatchStatus(_, told)] = writes.as_slice() else { panic!("{writes:?}") };
         let named = told["status"]["resourceClaimStatuses"].as_array().map(Vec::len);
         assert_eq!((made.len(), named), (CLAIMS_AT_ONCE, Some(100)));
