@@ -5,7 +5,7 @@
 //!   V2  A pod has one claim for each template that it names: its name follows from the pod's uid.
 //! Source: `pkg/controller/resourceclaim`; KEP-4381.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
@@ -40,28 +40,26 @@ pub struct Observed {
     pub now: String,
 }
 
-/// The name of the claim that a pod has for one of its spec's, if it has one.
-fn made<'a>(pod: &'a Pod, claim: &'a PodResourceClaim) -> Option<&'a str> {
+/// The claims of a pod's spec, each with the name of the claim that it has for it, if it has one.
+fn named(pod: &Pod) -> impl Iterator<Item = (&PodResourceClaim, Option<&str>)> {
     let statuses = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
-    let made = statuses.into_iter().find(|status| status.name == claim.name);
-    claim.resource_claim_name.as_deref().or(made.and_then(|made| made.resource_claim_name.as_deref()))
-}
-
-fn named(pod: &Pod) -> impl Iterator<Item = &PodResourceClaim> {
-    pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten())
+    let made: BTreeMap<_, _> =
+        statuses.filter_map(|status| Some((&status.name, status.resource_claim_name.as_deref()?))).collect();
+    let claims = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
+    claims.map(move |claim| (claim, claim.resource_claim_name.as_deref().or(made.get(&claim.name).copied())))
 }
 
 /// The names of the claims that a pod has.
 pub fn claims_of(pod: &Pod) -> BTreeSet<&str> {
     let extended = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
     let extended = extended.map(|status| status.resource_claim_name.as_str());
-    named(pod).filter_map(|claim| made(pod, claim)).chain(extended).collect()
+    named(pod).filter_map(|(_, name)| name).chain(extended).collect()
 }
 
 /// Whether a pod waits for a claim that is made from this template.
 pub fn waits_for(pod: &Pod, template: &str) -> bool {
     let is_its = |claim: &PodResourceClaim| claim.resource_claim_template_name.as_deref() == Some(template);
-    named(pod).any(|claim| is_its(claim) && made(pod, claim).is_none())
+    named(pod).any(|(claim, name)| is_its(claim) && name.is_none())
 }
 
 /// Makes the claims that a pod lacks, and lets it use those that it has if no scheduler saw to that.
@@ -70,17 +68,18 @@ pub fn reconcile(observed: &Observed) -> Vec<Write> {
     if is_deleting(&pod.metadata) || has_ended(pod) {
         return Vec::new();
     }
+    let there: BTreeSet<_> = claims.iter().filter_map(|claim| claim.metadata.name.as_ref()).collect();
+    let templates: BTreeMap<_, _> =
+        templates.iter().filter_map(|one| Some((one.metadata.name.as_ref()?, one))).collect();
     let (mut writes, mut statuses, mut is_new, mut created) = (Vec::new(), Vec::new(), false, 0);
     // Upstream tells of the first failure alone, too. A pod may have thousands.
     let mut is_told = false;
-    for claim in named(pod) {
+    for (claim, known) in named(pod) {
         let Some(wanted) = &claim.resource_claim_template_name else { continue };
-        let known = made(pod, claim);
         let name = known.map_or_else(|| name_of(pod, &claim.name), str::to_owned);
         // One that went by mistake comes back.
-        if !claims.iter().any(|claim| claim.metadata.name.as_ref() == Some(&name)) {
-            let Some(template) = templates.iter().find(|template| template.metadata.name.as_ref() == Some(wanted))
-            else {
+        if !there.contains(&name) {
+            let Some(template) = templates.get(wanted) else {
                 if !std::mem::replace(&mut is_told, true) {
                     writes.push(no_template(pod, &claim.name, wanted, now));
                 }
@@ -275,6 +274,23 @@ mod tests {
         let [made @ .., Write::PatchStatus(_, told)] = writes.as_slice() else { panic!("{writes:?}") };
         let named = told["status"]["resourceClaimStatuses"].as_array().map(Vec::len);
         assert_eq!((made.len(), named), (CLAIMS_AT_ONCE, Some(100)));
+    }
+
+    #[test]
+    fn claims_that_are_there_are_not_searched_for_each_of_a_pod() {
+        let timed = |seen: &Observed| {
+            let began = std::time::Instant::now();
+            (reconcile(seen), began.elapsed())
+        };
+        let mut seen = many(20_000);
+        let (writes, new) = timed(&seen);
+        let Some(Write::PatchStatus(_, told)) = writes.last() else { panic!("nothing is told") };
+        Arc::make_mut(&mut seen.pod).status = from_value(told["status"].clone()).expect("a status");
+        let claim = |name| from_value(json!({"metadata": {"name": name}, "spec": {}})).expect("a claim");
+        seen.claims = claims_of(&seen.pod).into_iter().map(claim).collect();
+        let (writes, settled) = timed(&seen);
+        assert_eq!(writes, []);
+        assert!(settled < 10 * new, "{settled:?} with its claims, {new:?} without");
     }
 
     #[test]
