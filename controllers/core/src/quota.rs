@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use api::usage::{self, Amounts, Kind, amounts};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::write::Write;
@@ -22,6 +23,26 @@ pub fn counted_kinds(quota: &Value) -> BTreeSet<(String, String)> {
 /// Whether a quota bounds what may be the devices of a class.
 pub fn needs_classes(quota: &Value) -> bool {
     amounts(quota, "/spec/hard").keys().any(|name| usage::is_extended(name))
+}
+
+/// Shows the objects of a list's page one at a time: as trees they take up to fifty times their JSON. Returns the token of the
+/// next page, if there is one.
+///
+/// # Errors
+/// If the page or one of its objects can't be read.
+pub fn each_of_page(page: &str, mut take: impl FnMut(Value)) -> serde_json::Result<Option<String>> {
+    #[derive(serde::Deserialize)]
+    struct Page<'a> {
+        #[serde(default)]
+        metadata: Value,
+        #[serde(borrow)]
+        items: Option<Vec<&'a RawValue>>,
+    }
+    let Page { metadata, items } = serde_json::from_str(page)?;
+    for item in items.into_iter().flatten() {
+        take(serde_json::from_str(item.get())?);
+    }
+    Ok(metadata["continue"].as_str().filter(|token| !token.is_empty()).map(str::to_owned))
 }
 
 /// What was counted so far.
@@ -87,6 +108,21 @@ mod tests {
         assert_eq!((&counted["status"]["used"], &counted["status"]["hard"]), (&expected, &hard));
         assert_eq!(counted["metadata"]["resourceVersion"], "7");
         assert_eq!(reconcile(&counted, &used), None);
+    }
+
+    #[test]
+    fn an_object_of_a_page_is_read_when_the_one_before_is_done_with() {
+        let read = |page: &str| {
+            let mut taken = Vec::new();
+            (each_of_page(page, |item| taken.push(item)).ok(), Value::from(taken))
+        };
+        assert_eq!(
+            read(r#"{"items": [1, 2], "metadata": {"continue": "t"}}"#),
+            (Some(Some("t".into())), json!([1, 2]))
+        );
+        assert_eq!(read(r#"{"items": null, "metadata": {"continue": ""}}"#), (Some(None), json!([])));
+        // That no tree can hold the second shows only once it is made one.
+        assert_eq!(read(r#"{"items": [1, 1e999]}"#), (None, json!([1])));
     }
 
     #[test]

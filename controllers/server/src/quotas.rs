@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::execute::{ExecuteError, Made, Writer, execute};
 use crate::owner::Worked;
 
-/// Objects read at once.
-const PAGE: u32 = 500;
+/// Objects asked for at once. Their JSON is held whole, and each may have a megabyte and more.
+const PAGE: u32 = 100;
 /// After a quota was first counted, it is again: an apiserver that didn't know of it yet may have let something by.
 const AGAIN_MS: u64 = 5_000;
 
@@ -42,26 +42,25 @@ async fn recount(
     };
     let (mut count, mut classes) = (quota::Count::default(), Vec::new());
     if quota::needs_classes(&quota) {
-        each_page(writer, "/apis/resource.k8s.io/v1/deviceclasses", |items| classes.extend_from_slice(items)).await?;
+        each_object(writer, "/apis/resource.k8s.io/v1/deviceclasses", |class| classes.push(class)).await?;
     }
     for (group, plural) in quota::counted_kinds(&quota) {
         // Nothing is used of what nobody serves.
         let kind = (group.as_str(), plural.as_str());
         let Some(path) = collection(writer, kind, namespace).await? else { continue };
-        each_page(writer, &path, |items| count.add(&quota, kind, items, &classes, unix)).await?;
+        each_object(writer, &path, |object| count.add(&quota, kind, &[object], &classes, unix)).await?;
     }
     Ok(quota::reconcile(&quota, &count))
 }
 
-async fn each_page(writer: &Writer, path: &str, mut take: impl FnMut(&[Value])) -> Result<(), ExecuteError> {
+async fn each_object(writer: &Writer, path: &str, mut take: impl FnMut(Value)) -> Result<(), ExecuteError> {
     let mut next = String::new();
     loop {
         let request = Request::get(format!("{path}?limit={PAGE}&continue={next}")).body(Vec::new())?;
-        let page: Value = writer.client.request(request).await?;
-        take(page["items"].as_array().map_or(&[], Vec::as_slice));
-        match page.pointer("/metadata/continue").and_then(Value::as_str) {
-            Some(token) if !token.is_empty() => token.clone_into(&mut next),
-            _ => return Ok(()),
+        let page = writer.client.request_text(request).await?;
+        match quota::each_of_page(&page, &mut take).map_err(kube::Error::SerdeError)? {
+            Some(token) => next = token,
+            None => return Ok(()),
         }
     }
 }
