@@ -31,7 +31,7 @@ fn name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i64) -> St
 
 /// The claims that a pod has, as far as they are there.
 fn of(observed: &Observed, ordinal: i64) -> impl Iterator<Item = &Arc<PersistentVolumeClaim>> {
-    let names: Vec<String> = templates(&observed.set).iter().map(|t| name(&observed.set, t, ordinal)).collect();
+    let names: BTreeSet<String> = templates(&observed.set).iter().map(|t| name(&observed.set, t, ordinal)).collect();
     let is_its = move |claim: &&Arc<PersistentVolumeClaim>| {
         claim.metadata.name.as_ref().is_some_and(|name| names.contains(name))
     };
@@ -47,14 +47,18 @@ fn is_deleted(set: &StatefulSet) -> (bool, bool) {
 
 /// Whether a claim of a pod to come is about to go: by its own deletion, or with an earlier pod of the name.
 pub(super) fn is_going(set: &StatefulSet, claim: &PersistentVolumeClaim) -> bool {
+    let mut pods = claim.metadata.owner_references.iter().flatten().filter(|owner| owner.kind == Pod::KIND).peekable();
+    // Most are neither, and a set may have thousands of templates to search.
+    if !is_deleting(&claim.metadata) && pods.peek().is_none() {
+        return false;
+    }
     let name = claim.metadata.name.as_deref().unwrap_or("");
     let pod =
         |template: &PersistentVolumeClaim| name.strip_prefix(template.metadata.name.as_deref()?)?.strip_prefix('-');
     let Some(pod) = templates(set).iter().filter_map(pod).find(|pod| super::ordinal(set, pod).is_some()) else {
         return false;
     };
-    let mut owners = claim.metadata.owner_references.iter().flatten();
-    is_deleting(&claim.metadata) || owners.any(|owner| owner.kind == Pod::KIND && owner.name == pod)
+    is_deleting(&claim.metadata) || pods.any(|owner| owner.name == pod)
 }
 
 /// Whether a pod that isn't there has to wait for one of its claims.
@@ -65,11 +69,11 @@ pub(super) fn is_one_going(observed: &Observed, ordinal: i64) -> bool {
 /// Makes the claims that a pod lacks.
 pub(super) fn missing(observed: &Observed, ordinal: i64) -> Vec<Write> {
     let set = &observed.set;
-    let there: Vec<&str> = of(observed, ordinal).filter_map(|claim| claim.metadata.name.as_deref()).collect();
+    let there: BTreeSet<&str> = of(observed, ordinal).filter_map(|claim| claim.metadata.name.as_deref()).collect();
     let selected = set.spec.as_ref().and_then(|spec| spec.selector.match_labels.clone()).unwrap_or_default();
     let create = |template: &PersistentVolumeClaim| {
         let name = name(set, template, ordinal);
-        if there.contains(&name.as_str()) {
+        if there.contains(name.as_str()) {
             return None;
         }
         let mut claim = template.clone();

@@ -260,6 +260,28 @@ fn a_pod_that_ended_is_replaced_once_it_is_gone() {
     assert_eq!(world.act(), ["+db-0"]);
 }
 
+/// A set of one pod that has so many claims.
+fn with_claims(count: usize) -> World {
+    let templates: Value = (0..count).map(|n| json!({"metadata": {"name": format!("c{n}")}})).collect();
+    World::new(&json!({"replicas": 1, "volumeClaimTemplates": templates}))
+}
+
+#[test]
+fn templates_are_not_searched_for_each_claim() {
+    let mut world = with_claims(20_000);
+    let timed = |world: &World| {
+        let began = std::time::Instant::now();
+        world.writes();
+        began.elapsed()
+    };
+    let without = timed(&world);
+    for n in 0..20_000 {
+        world.create(&json!({"metadata": {"name": format!("c{n}-db-0")}}));
+    }
+    let with = timed(&world);
+    assert!(with < 10 * without, "{with:?} with its claims, {without:?} without");
+}
+
 #[test]
 fn names_say_which_pod_it_is() {
     let set = World::new(&json!({})).set;
