@@ -165,7 +165,10 @@ impl<'a> Work<'a> {
                 return (Vec::new(), false);
             }
             let mut writes = claims::missing(self.observed, ordinal);
-            writes.push(Write::Create(self.pod(ordinal)));
+            // Not before its last claim: a scheduler writes the whole pod anew whenever another is the first that it misses.
+            if writes.len() < claims::at_once(&self.observed.set) {
+                writes.push(Write::Create(self.pod(ordinal)));
+            }
             return (writes, false);
         };
         if has_ended(pod) {
@@ -256,16 +259,17 @@ impl<'a> Work<'a> {
     }
 }
 
-/// Seconds until a ready pod counts as available, or a claim that holds up its pod may have gone; the shell looks again then.
-pub fn next_look(observed: &Observed) -> Option<i64> {
-    const CLAIM_GOES_IN: i64 = 1;
+/// Seconds until a ready pod counts as available, or a claim that holds up its pod may have gone, or those of `writes` are
+/// shown and the next can be made; the shell looks again then.
+pub fn next_look(observed: &Observed, writes: &[Write]) -> Option<i64> {
+    const CLAIMS_CHANGE_IN: i64 = 1;
     let spec = observed.set.spec.as_ref()?;
     let uid = observed.set.metadata.uid.as_deref()?;
     let min_ready = i64::from(spec.min_ready_seconds.unwrap_or(0));
     let own = observed.pods.iter().filter(|pod| is_controlled_by(&pod.metadata, uid));
     let available = pods::next_available(own, min_ready, observed.now);
     let is_going = observed.claims.iter().any(|claim| claims::is_going(&observed.set, claim));
-    let claim = is_going.then_some(CLAIM_GOES_IN);
+    let claim = (is_going || claims::are_cut(&observed.set, writes)).then_some(CLAIMS_CHANGE_IN);
     available.into_iter().chain(claim).min()
 }
 

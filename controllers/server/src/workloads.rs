@@ -211,7 +211,9 @@ pub(crate) fn decide(
             let stems = stateful_set::claim_stems(&set).map(|stem| Place::Numbered(namespace.to_owned(), stem));
             let claims = caches.claims.at(&stems.collect::<Vec<_>>());
             let observed = stateful_set::Observed { set, pods, revisions: revisions(), claims, now };
-            (stateful_set::reconcile(&observed), stateful_set::next_look(&observed))
+            let writes = stateful_set::reconcile(&observed);
+            let again = stateful_set::next_look(&observed, &writes);
+            (writes, again)
         }
         Workload::DaemonSet => {
             let Some(set) = workloads.daemon_sets.get(namespace, name) else { return nothing };

@@ -66,7 +66,18 @@ pub(super) fn is_one_going(observed: &Observed, ordinal: i64) -> bool {
     of(observed, ordinal).any(|claim| is_going(&observed.set, claim))
 }
 
-/// Makes the claims that a pod lacks.
+/// How many claims of a pod one reconcile makes: each has a copy of the selector.
+pub(super) fn at_once(set: &StatefulSet) -> usize {
+    crate::pods::burst(&set.spec.as_ref().and_then(|spec| spec.selector.match_labels.as_ref()))
+}
+
+/// Whether the last that writes create are as many claims as are made [`at_once`]: more may be missing then.
+pub(super) fn are_cut(set: &StatefulSet, writes: &[Write]) -> bool {
+    let created = writes.iter().filter_map(|write| if let Write::Create(object) = write { Some(object) } else { None });
+    created.rev().take_while(|object| object["kind"] == PersistentVolumeClaim::KIND).count() >= at_once(set)
+}
+
+/// Makes the claims that a pod lacks, [`at_once`] at most.
 pub(super) fn missing(observed: &Observed, ordinal: i64) -> Vec<Write> {
     let set = &observed.set;
     let there: BTreeSet<&str> = of(observed, ordinal).filter_map(|claim| claim.metadata.name.as_deref()).collect();
@@ -83,8 +94,7 @@ pub(super) fn missing(observed: &Observed, ordinal: i64) -> Vec<Write> {
         claim.metadata.owner_references = is_deleted(set).0.then(|| vec![controlled_by::<StatefulSet>(&set.metadata)]);
         Some(Write::Create(json(&claim)))
     };
-    // Each has a copy of the selector. The rest is made while the pod is pending.
-    templates(set).iter().filter_map(create).take(crate::pods::burst(&selected)).collect()
+    templates(set).iter().filter_map(create).take(at_once(set)).collect()
 }
 
 /// Has a pod's claims owned as the retention policy wants it. `is_wanted`: the pod isn't one too many.

@@ -47,16 +47,14 @@ impl World {
         self.change(&json!({"template": {"spec": {"containers": [{"name": "c", "image": image}]}}}));
     }
 
-    fn writes(&self) -> Vec<Write> {
+    fn observed(&self) -> Observed {
         let mut revisions = self.revisions.clone();
         revisions.iter_mut().for_each(|one| history::trim_data(Arc::make_mut(one)));
-        reconcile(&Observed {
-            set: self.set.clone(),
-            pods: self.pods.clone(),
-            revisions,
-            claims: self.claims.clone(),
-            now: NOW,
-        })
+        Observed { set: self.set.clone(), pods: self.pods.clone(), revisions, claims: self.claims.clone(), now: NOW }
+    }
+
+    fn writes(&self) -> Vec<Write> {
+        reconcile(&self.observed())
     }
 
     fn create(&mut self, object: &Value) {
@@ -264,6 +262,19 @@ fn a_pod_that_ended_is_replaced_once_it_is_gone() {
 fn with_claims(count: usize) -> World {
     let templates: Value = (0..count).map(|n| json!({"metadata": {"name": format!("c{n}")}})).collect();
     World::new(&json!({"replicas": 1, "volumeClaimTemplates": templates}))
+}
+
+#[test]
+fn a_pod_comes_after_the_last_of_its_claims() {
+    for (count, looks) in [(2, 1), (BURST_MAX - 1, 1), (BURST_MAX, 2), (2 * BURST_MAX + 1, 3)] {
+        let mut world = with_claims(count);
+        for left in (0..looks).rev() {
+            // Nothing else has a set looked at when its claims have come.
+            let again = next_look(&world.observed(), &world.writes());
+            assert_eq!((world.act().len(), again), if left == 0 { (1, None) } else { (0, Some(1)) }, "{count} claims");
+        }
+        assert_eq!(world.claims.len(), count);
+    }
 }
 
 #[test]
