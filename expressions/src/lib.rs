@@ -53,7 +53,7 @@ const DEPTH_MAX: usize = 250;
 const FAULTS_MAX: usize = 3;
 
 /// Expressions that were read.
-static PARSED: LazyLock<Cache<Parsed>> = LazyLock::new(|| Cache::new(256 << 20));
+static PARSED: LazyLock<Cache<Arc<Parsed>>> = LazyLock::new(|| Cache::new(256 << 20));
 /// The memory that a byte of one's text may become.
 const BYTES_EACH: usize = 160;
 
@@ -86,7 +86,7 @@ fn parse(text: &str) -> Result<Arc<Parsed>, String> {
             Err(_) => Err("compilation failed: it is malformed or nested too deeply".to_owned()),
         }
     })?;
-    Ok(PARSED.keep(text, parsed, BYTES_EACH * text.len()))
+    Ok(PARSED.keep(text, Arc::new(parsed), BYTES_EACH * text.len()))
 }
 
 /// E1: a step down an expression or a value.

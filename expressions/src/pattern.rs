@@ -12,7 +12,7 @@ use regex_automata::nfa::thompson::WhichCaptures;
 use crate::cache::Cache;
 use crate::meter::Meter;
 
-static KNOWN: LazyLock<Cache<Regex>> = LazyLock::new(|| Cache::new(256 << 20));
+static KNOWN: LazyLock<Cache<Arc<Regex>>> = LazyLock::new(|| Cache::new(256 << 20));
 /// The longest pattern, and the most classes of Unicode in one: each is some kilobytes before anything is compiled.
 const TEXT_BYTES_MAX: usize = 100_000;
 const CLASSES_MAX: usize = 1000;
@@ -47,7 +47,7 @@ pub fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     };
     let regex = build(fast).or_else(|_| build(large))?;
     let bytes = regex.memory_usage() + SEARCH_BYTES;
-    Ok(KNOWN.keep(pattern, regex, bytes))
+    Ok(KNOWN.keep(pattern, Arc::new(regex), bytes))
 }
 
 /// Whether different patterns can be compiled, and kept, together. It stops compiling once it knows that they can't.
