@@ -32,7 +32,7 @@ pub(crate) fn parse(text: &str) -> Option<SignedDuration> {
         return Some(SignedDuration::ZERO);
     }
     let is_go = is_of_go(text);
-    let terms = pattern::compile(if is_go { r"\d*(\.\d*)?[a-zµμ]+" } else { r"\d+\s*[A-Za-zµ]+" }).ok()?;
+    let terms = pattern::own(if is_go { r"\d*(\.\d*)?[a-zµμ]+" } else { r"\d+\s*[A-Za-zµ]+" })?;
     let mut sum = None;
     for term in terms.find_iter(text).map(|term| &text[term.range()]) {
         let (number, unit) = term.split_at(term.find(char::is_alphabetic)?);

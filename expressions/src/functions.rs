@@ -83,7 +83,7 @@ impl Meter {
             && let Some((text, other)) = text.as_str().zip(other.as_str())
         {
             match name {
-                "matches" => return Ok(Val::plain(self.compiled(other)?.is_match(text))),
+                "matches" => return Ok(Val::plain(self.is_match(text, other)?)),
                 "find" => return Ok(Val::plain(self.matches(text, other, 1)?.concat())),
                 "startsWith" => return Ok(Val::plain(text.starts_with(other))),
                 "endsWith" => return Ok(Val::plain(text.ends_with(other))),

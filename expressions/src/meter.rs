@@ -53,7 +53,7 @@ pub(crate) fn format_of(value: &Cel) -> Option<(&'static str, usize)> {
 #[derive(Clone, Copy)]
 pub(crate) struct Meter {
     pub(crate) cost: usize,
-    work: usize,
+    pub(crate) work: usize,
     /// More was asked for than was left.
     pub(crate) is_spent: bool,
 }
@@ -246,7 +246,8 @@ fn of_others(name: &str, args: &[Val<'_>]) -> usize {
 /// The work of a call that neither its price nor passing its arguments tells of.
 fn overlooked(name: &str, args: &[Val<'_>]) -> usize {
     match (name, args) {
-        ("matches", [text, pattern]) => (text.len() + 1) * (pattern.len() / 4 + 1) / 2,
+        // For the price, and to look the pattern up. The search counts for itself.
+        ("matches" | "find" | "findAll", [text, pattern, ..]) => (text.len() + pattern.len()) / STEP_BYTES,
         ("indexOf" | "lastIndexOf", [text, part, ..]) if is_text(text) => text.len() * part.len() / 256,
         ("replace", [text, old, new, ..]) => {
             text.as_str().zip(old.as_str()).map_or(0, |(text, old)| text.matches(old).count() * new.len())

@@ -3,34 +3,38 @@
 //! RE2 takes for letters what Rust's syntax refuses or gives a meaning, and its `\w`, `\d` and `\s` are ASCII.
 //! Source: `regexp/syntax`.
 
+mod search;
+
+use std::error::Error as _;
+use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
-use regex_automata::Match;
-use regex_automata::meta::{Config, Regex};
-use regex_automata::nfa::thompson::WhichCaptures;
+use regex_automata::meta::Regex;
+use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 
+pub use self::search::{Pattern, Searched};
 use crate::cache::Cache;
 use crate::meter::Meter;
 
-static KNOWN: LazyLock<Cache<Arc<Regex>>> = LazyLock::new(|| Cache::new(256 << 20));
+static KNOWN: LazyLock<Cache<Arc<Pattern>>> = LazyLock::new(|| Cache::new(256 << 20));
+/// Those of this crate, by number.
+static OWN: LazyLock<Cache<Option<Arc<Regex>>>> = LazyLock::new(|| Cache::new(256));
 /// The longest pattern, and the most classes of Unicode in one: each is some kilobytes before anything is compiled.
 const TEXT_BYTES_MAX: usize = 100_000;
 const CLASSES_MAX: usize = 1000;
-/// The largest automaton that is made fast, which takes one for reading backwards too; and the largest at all. Go counts a class as
-/// one step, here `\pL` has hundreds of states, and may be repeated a thousand times.
-const FAST_BYTES_MAX: usize = 1 << 20;
+/// The largest automaton. Go counts a class as one step, here `\pL` has hundreds of states, and may be repeated a thousand times.
 const BYTES_MAX: usize = 32 << 20;
-/// What a fast one remembers of its searches.
-const SEARCH_BYTES: usize = 256 << 10;
 /// Of the automata that belong together: some seconds of compiling.
 const TOGETHER_BYTES_MAX: usize = 128 << 20;
+/// Of a search, in a step of work. Kubernetes' price ends one at as many, if it is in a state for each letter of its pattern.
+const VISITS_EACH_STEP: usize = 4;
 const TOO_LARGE: &str = "error parsing regexp: expression too large";
 
 /// A pattern that is ready to match.
 ///
 /// # Errors
 /// Why it is none.
-pub fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
+pub fn compile(pattern: &str) -> Result<Arc<Pattern>, String> {
     if let Some(known) = KNOWN.get(pattern) {
         return Ok(known);
     }
@@ -38,16 +42,11 @@ pub fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
     {
         return Err(TOO_LARGE.to_owned());
     }
-    let (text, plain) = (translated(pattern), Config::new().which_captures(WhichCaptures::Implicit).dfa(false));
-    let fast = plain.clone().nfa_size_limit(Some(FAST_BYTES_MAX)).hybrid_cache_capacity(SEARCH_BYTES);
-    let large = plain.nfa_size_limit(Some(BYTES_MAX)).hybrid(false).onepass(false);
-    let build = |config| {
-        let built = Regex::builder().configure(config).build(&text);
-        built.map_err(|error| error.syntax_error().map_or(TOO_LARGE.to_owned(), ToString::to_string))
-    };
-    let regex = build(fast).or_else(|_| build(large))?;
-    let bytes = regex.memory_usage() + SEARCH_BYTES;
-    Ok(KNOWN.keep(pattern, Arc::new(regex), bytes))
+    let config = NFA::config().which_captures(WhichCaptures::None).nfa_size_limit(Some(BYTES_MAX));
+    let built = NFA::compiler().configure(config).build(&translated(pattern));
+    let automaton = built.map_err(|error| error.source().map_or(TOO_LARGE.to_owned(), ToString::to_string))?;
+    let bytes = automaton.memory_usage() + pattern.len();
+    Ok(KNOWN.keep(pattern, Arc::new(Pattern(automaton)), bytes))
 }
 
 /// Whether different patterns can be compiled, and kept, together. It stops compiling once it knows that they can't.
@@ -55,7 +54,7 @@ pub fn fit_together<'a>(patterns: impl IntoIterator<Item = &'a str>) -> bool {
     let mut bytes = 0;
     patterns.into_iter().all(|pattern| {
         bytes += match compile(pattern) {
-            Ok(regex) => regex.memory_usage(),
+            Ok(compiled) => compiled.0.memory_usage(),
             Err(why) if why == TOO_LARGE => BYTES_MAX,
             Err(_) => 0,
         };
@@ -65,20 +64,40 @@ pub fn fit_together<'a>(patterns: impl IntoIterator<Item = &'a str>) -> bool {
 
 impl Meter {
     /// Kubernetes charges nothing for compiling, and an expression can compute as many patterns as it likes.
-    pub(crate) fn compiled(&mut self, pattern: &str) -> Result<Arc<Regex>, String> {
+    pub(crate) fn compiled(&mut self, pattern: &str) -> Result<Arc<Pattern>, String> {
         KNOWN.get(pattern).map(Ok).unwrap_or_else(|| {
             self.work(folding(pattern))?;
             let compiled = compile(pattern);
-            self.work(compiled.as_ref().map_or(BYTES_MAX, |regex| regex.memory_usage()) / 16).and(compiled)
+            self.work(compiled.as_ref().map_or(BYTES_MAX, |it| it.0.memory_usage()) / 16).and(compiled)
         })
+    }
+
+    /// Whether a pattern matches anywhere in a text.
+    pub(crate) fn is_match(&mut self, text: &str, pattern: &str) -> Result<bool, String> {
+        let compiled = self.compiled(pattern)?;
+        Ok(self.searched(|visits_max| compiled.any(text, visits_max))?.is_some())
     }
 
     /// The first so many matches.
     pub(crate) fn matches<'t>(&mut self, text: &'t str, pattern: &str, most: usize) -> Result<Vec<&'t str>, String> {
-        let regex = self.compiled(pattern)?;
-        // To know where one ends, all that follows may have been read.
-        let taken = |found: Match| self.work(1 + (text.len() - found.start()) / 256).map(|()| &text[found.range()]);
-        regex.find_iter(text).take(most).map(taken).collect()
+        let compiled = self.compiled(pattern)?;
+        let (mut all, mut from, mut end) = (Vec::new(), 0, None);
+        while all.len() < most
+            && let Some(found) = self.searched(|visits_max| compiled.first(text, from, visits_max))?
+        {
+            from = found.end + usize::from(found.is_empty());
+            // An empty one right behind another is none.
+            if end.replace(found.end) != Some(found.end) {
+                all.push(&text[found]);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Has a search go as far as the work that is left allows.
+    fn searched(&mut self, search: impl FnOnce(usize) -> Searched) -> Result<Option<Range<usize>>, String> {
+        let Searched { found, visits } = search(self.work * VISITS_EACH_STEP);
+        self.work(1 + visits / VISITS_EACH_STEP).map(|()| found)
     }
 }
 
@@ -94,9 +113,14 @@ fn folding(pattern: &str) -> usize {
     if ignores_case { A_CLASS * classes() } else { 0 }
 }
 
-/// Whether a whole text is like a pattern.
+/// A pattern of this crate's, for the library's own search: that is faster and has no bound, which these don't need.
+pub(crate) fn own(pattern: &str) -> Option<Arc<Regex>> {
+    OWN.get(pattern).unwrap_or_else(|| OWN.keep(pattern, Regex::new(&translated(pattern)).ok().map(Arc::new), 1))
+}
+
+/// Whether a whole text is like one of these.
 pub(crate) fn is_like(text: &str, like: &str) -> bool {
-    compile(&format!("^(?:{like})$")).is_ok_and(|regex| regex.is_match(text))
+    own(&format!("^(?:{like})$")).is_some_and(|regex| regex.is_match(text))
 }
 
 /// The same expression in Rust's syntax.
@@ -219,9 +243,9 @@ mod tests {
             (r"^(?P<n>\141)(?P<n>[\0-\12])\p{^L}$", "a\n1", "a\nb"),
             (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,1000}$", "é 1", "é?"),
         ] {
-            let regex = compile(pattern).expect(pattern);
-            assert!(regex.is_match(matched) && !regex.is_match(other), "{pattern}");
+            let is_match = |text| compile(pattern).expect(pattern).any(text, usize::MAX).found.is_some();
+            assert!(is_match(matched) && !is_match(other), "{pattern}");
         }
-        assert!(["(", "[a", r"\"].iter().all(|pattern| compile(pattern).is_err()));
+        assert!(["(", "[a", r"\"].iter().all(|pattern| compile(pattern).is_err_and(|why| why != TOO_LARGE)));
     }
 }

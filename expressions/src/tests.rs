@@ -197,3 +197,25 @@ fn a_variable_may_be_selected_as_an_optional() {
     assert_eq!(scope.holds("[{'most': 1}].all(variables, variables.?most.orValue(0) == 1)"), Ok(true));
     assert!(scope.run("variables.?broken.orValue(0)").is_err());
 }
+
+/// E2: Kubernetes' price goes by the length of a pattern, and a short one can be in a thousand states at once.
+#[test]
+fn a_search_counts_as_work_by_the_states_that_it_is_in() {
+    for call in ["text.matches('@')", "matches(text, '@')", "text.find('@')", "text.findAll('@')"] {
+        for (pattern, is_spent) in [("^a{1000}b", false), ("a+b", false), ("a{1000}b", true)] {
+            let mut scope = Scope::default();
+            scope.allow(10_000);
+            scope.set("text", Ok(Val::plain("a".repeat(5000))));
+            let made = scope.run(&call.replace('@', pattern));
+            assert_eq!((made.is_err(), scope.is_spent()), (is_spent, is_spent), "{call} with {pattern}");
+        }
+    }
+}
+
+#[test]
+fn a_megabyte_is_held_against_a_usual_pattern() {
+    let mut scope = Scope::default();
+    scope.set("text", Ok(Val::plain("a".repeat(1 << 20))));
+    assert_eq!(scope.holds("text.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')"), Ok(true));
+    assert!(scope.left() > COST_MAX - CALL_COST_MAX);
+}

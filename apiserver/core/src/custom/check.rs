@@ -21,13 +21,25 @@ const STEPS_MAX: usize = 1 << 28;
 const LOOK_STEPS: usize = 32;
 /// Bytes that are compared or copied in a step.
 const STEP_BYTES: usize = 8;
+/// Of a search's visit to a state of its pattern.
+const VISIT_STEPS: usize = 2;
 
 /// What is wrong with a value at a path. What is as it was in `old` may stay so, whatever the schema has become (KEP-4008).
 pub(super) fn faults(schema: &Value, value: &Value, old: Option<&Value>, path: &str) -> Vec<Cause> {
-    let steps = Cell::new(0);
-    let mut checker = Checker::new(&steps);
+    faults_within(&Effort::default(), schema, value, old, path)
+}
+
+/// The same, as one of several checks that have one bound.
+pub(super) fn faults_within(
+    effort: &Effort,
+    schema: &Value,
+    value: &Value,
+    old: Option<&Value>,
+    path: &str,
+) -> Vec<Cause> {
+    let mut checker = Checker::new(effort);
     checker.value(schema, value, old, path);
-    if steps.get() > STEPS_MAX {
+    if effort.is_spent() {
         // What was found may be wrong: a branch that wasn't looked at passes.
         return vec![Cause::worded("<nil>", "Forbidden: it takes too long to check the object; simplify its schema")];
     }
@@ -92,12 +104,37 @@ impl Faults {
     }
 }
 
+/// What checks have taken so far.
+#[derive(Default)]
+pub(super) struct Effort {
+    steps: Cell<usize>,
+}
+
+impl Effort {
+    pub(super) fn is_spent(&self) -> bool {
+        self.steps.get() > STEPS_MAX
+    }
+
+    /// Whether so many more steps may be taken.
+    fn spend(&self, steps: usize) -> bool {
+        self.steps.set(self.steps.get().saturating_add(steps));
+        !self.is_spent()
+    }
+
+    fn is_match(&self, pattern: &str, text: &str) -> bool {
+        let Ok(compiled) = pattern::compile(pattern) else { return false };
+        let searched = compiled.any(text, STEPS_MAX.saturating_sub(self.steps.get()) / VISIT_STEPS);
+        self.spend(pattern.len() / STEP_BYTES + searched.visits * VISIT_STEPS);
+        searched.found.is_some()
+    }
+}
+
 struct Checker<'a> {
     causes: Faults,
     /// How many values were held against a schema.
     looks: usize,
-    /// Those that it has taken, together with the checkers of all branches.
-    steps: &'a Cell<usize>,
+    /// Together with the checkers of all branches.
+    effort: &'a Effort,
 }
 
 fn type_of(value: &Value) -> &'static str {
@@ -118,7 +155,7 @@ fn steps(schema: &Value, value: &Value, path: &str) -> usize {
     let own = match value {
         // A name is looked up, and a path made of it.
         Value::Object(map) => (map.len() + count("required")) * (STEP_BYTES + path.len() / STEP_BYTES),
-        // A pattern that has many ways to go on takes longer.
+        // Its letters are counted, and held against a format.
         Value::String(text) => text.len(),
         _ => 0,
     };
@@ -136,14 +173,8 @@ fn count(schema: &Value, name: &str) -> Option<usize> {
 }
 
 impl<'a> Checker<'a> {
-    fn new(steps: &'a Cell<usize>) -> Self {
-        Self { causes: Faults::default(), looks: 0, steps }
-    }
-
-    /// Whether so many more may be taken.
-    fn spend(&self, steps: usize) -> bool {
-        self.steps.set(self.steps.get().saturating_add(steps));
-        self.steps.get() <= STEPS_MAX
+    fn new(effort: &'a Effort) -> Self {
+        Self { causes: Faults::default(), looks: 0, effort }
     }
 
     fn join(&mut self, other: Self) {
@@ -153,7 +184,7 @@ impl<'a> Checker<'a> {
 
     fn tell(&mut self, reason: &'static str, path: &str, message: String) {
         let path = if path.is_empty() { "<nil>" } else { path };
-        self.spend(LOOK_STEPS + message.len() / 2);
+        self.effort.spend(LOOK_STEPS + message.len() / 2);
         self.causes.extend([Cause::new(reason, path, message)]);
     }
 
@@ -163,7 +194,9 @@ impl<'a> Checker<'a> {
     }
 
     fn value(&mut self, schema: &Value, value: &Value, old: Option<&Value>, path: &str) {
-        if self.causes.is_full() || schema::is_unchanged(schema, value, old) || !self.spend(steps(schema, value, path))
+        if self.causes.is_full()
+            || schema::is_unchanged(schema, value, old)
+            || !self.effort.spend(steps(schema, value, path))
         {
             return;
         }
@@ -253,10 +286,10 @@ impl<'a> Checker<'a> {
         }
         self.distinct(schema, list, path);
         let Some(items) = schema.get("items") else { return };
-        let steps = self.steps;
-        for (index, (inner, old)) in with_past(schema, list, old).enumerate().take_while(|_| steps.get() <= STEPS_MAX) {
+        let effort = self.effort;
+        for (index, (inner, old)) in with_past(schema, list, old).enumerate().take_while(|_| !effort.is_spent()) {
             // Also for one that isn't looked at.
-            self.spend(1 + path.len() / STEP_BYTES);
+            effort.spend(1 + path.len() / STEP_BYTES);
             self.value(items, inner, old, &format!("{path}[{index}]"));
         }
     }
@@ -289,7 +322,7 @@ impl<'a> Checker<'a> {
         } else if let Some(least) = count(schema, "minLength").filter(|least| length < *least) {
             self.invalid(path, value, &format!("should be at least {least} chars long"));
         } else if let Some(pattern) = schema.get("pattern").and_then(Value::as_str)
-            && !pattern::compile(pattern).is_ok_and(|regex| regex.is_match(text))
+            && !self.effort.is_match(pattern, text)
         {
             self.invalid(path, value, &format!("should match '{pattern}'"));
         }
@@ -342,9 +375,9 @@ impl<'a> Checker<'a> {
             let Some(branches) = schema.get(junctor) else { continue };
             let branches = branches.as_array().map_or(std::slice::from_ref(branches), Vec::as_slice);
             // One at a time: each may quote a megabyte.
-            let (mut failed, mut told, steps) = (0, Self::new(self.steps), self.steps);
-            let checked = branches.iter().take_while(|_| steps.get() <= STEPS_MAX).map(|branch| {
-                let mut checker = Self::new(steps);
+            let (mut failed, mut told, effort) = (0, Self::new(self.effort), self.effort);
+            let checked = branches.iter().take_while(|_| !effort.is_spent()).map(|branch| {
+                let mut checker = Self::new(effort);
                 checker.value(branch, value, None, path);
                 checker
             });
@@ -374,5 +407,35 @@ impl<'a> Checker<'a> {
                 self.join(told);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Whether a text is told to match, if only such a part of the steps is left.
+    fn matches_within(part: usize, pattern: &str, text: &str) -> Option<bool> {
+        let effort = Effort::default();
+        effort.spend(STEPS_MAX - STEPS_MAX / part);
+        let found = faults_within(&effort, &json!({"pattern": pattern}), &text.into(), None, "");
+        (!effort.is_spent()).then_some(found.is_empty())
+    }
+
+    #[test]
+    fn a_pattern_counts_by_the_states_that_it_is_in() {
+        let text = "a".repeat(31_000);
+        assert_eq!(matches_within(100, r"^\pL{1,253}\.io", &text), Some(false));
+        assert_eq!(matches_within(100, r"\pL{1,253}\.io", &text), None);
+        assert_eq!(matches_within(100, "[ab]*a[ab]{1000}c", &text), None);
+    }
+
+    #[test]
+    fn usual_patterns_are_far_from_the_bound() {
+        let name = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
+        assert_eq!(matches_within(10, name, &"a".repeat(1 << 20)), Some(true));
+        assert_eq!(matches_within(50_000, r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,256}$", &"é".repeat(256)), Some(true));
     }
 }
