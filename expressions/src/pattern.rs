@@ -5,6 +5,7 @@
 
 mod search;
 
+use std::collections::HashMap;
 use std::error::Error as _;
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
@@ -29,6 +30,19 @@ const TOGETHER_BYTES_MAX: usize = 128 << 20;
 /// Of a search, in a step of work. Kubernetes' price ends one at as many, if it is in a state for each letter of its pattern.
 const VISITS_EACH_STEP: usize = 4;
 const TOO_LARGE: &str = "error parsing regexp: expression too large";
+
+/// The patterns that one piece of work has needed. It compiles each once at most, whatever others do to the cache meanwhile; so
+/// those that [`fit_together`] need no price, which would make a verdict depend on what is in the cache.
+#[derive(Default)]
+pub struct Held(HashMap<String, Option<Arc<Pattern>>>);
+
+impl Held {
+    /// `None` if it is no pattern.
+    pub fn get(&mut self, pattern: &str) -> Option<Arc<Pattern>> {
+        let held = self.0.get(pattern).cloned();
+        held.unwrap_or_else(|| self.0.entry(pattern.to_owned()).or_insert(compile(pattern).ok()).clone())
+    }
+}
 
 /// A pattern that is ready to match.
 ///
@@ -229,6 +243,15 @@ mod tests {
         let budget = crate::check::Budget::default();
         let is_taken = |(flags, name)| crate::check::selector(&selector(flags, name), &budget).is_ok();
         assert_eq!([("", 'a'), ("", 'b'), ("(?i)", 'c'), ("(?i)", 'd')].map(is_taken), [true, true, true, false]);
+    }
+
+    #[test]
+    fn what_is_held_is_not_compiled_again_when_the_cache_has_lost_it() {
+        let mut held = Held::default();
+        let first = held.get("held").expect("a pattern");
+        KNOWN.keep("another", compile("another").expect("a pattern"), 256 << 20);
+        assert!(KNOWN.get("held").is_none());
+        assert!(held.get("held").is_some_and(|again| Arc::ptr_eq(&first, &again)));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/{validation,schema/listtype}`.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use api::status::Cause;
@@ -108,6 +108,7 @@ impl Faults {
 #[derive(Default)]
 pub(super) struct Effort {
     steps: Cell<usize>,
+    patterns: RefCell<pattern::Held>,
 }
 
 impl Effort {
@@ -122,7 +123,7 @@ impl Effort {
     }
 
     fn is_match(&self, pattern: &str, text: &str) -> bool {
-        let Ok(compiled) = pattern::compile(pattern) else { return false };
+        let Some(compiled) = self.patterns.borrow_mut().get(pattern) else { return false };
         let searched = compiled.any(text, STEPS_MAX.saturating_sub(self.steps.get()) / VISIT_STEPS);
         self.spend(pattern.len() / STEP_BYTES + searched.visits * VISIT_STEPS);
         searched.found.is_some()
