@@ -52,8 +52,8 @@ const DEPTH_MAX: usize = 250;
 /// Faults of syntax that are told: each is shown below its whole line, and each byte may be one.
 const FAULTS_MAX: usize = 3;
 
-/// Expressions that were read.
-static PARSED: LazyLock<Cache<Arc<Parsed>>> = LazyLock::new(|| Cache::new(256 << 20));
+/// Expressions that were read, also in vain: that takes as long.
+static PARSED: LazyLock<Cache<Result<Arc<Parsed>, String>>> = LazyLock::new(|| Cache::new(256 << 20));
 /// The memory that a byte of one's text may become.
 const BYTES_EACH: usize = 160;
 
@@ -65,7 +65,7 @@ struct Parsed {
 
 fn parse(text: &str) -> Result<Arc<Parsed>, String> {
     if let Some(parsed) = PARSED.get(text) {
-        return Ok(parsed);
+        return parsed;
     }
     if text.len() > BYTES_MAX {
         return Err(format!("compilation failed: it has more than {BYTES_MAX} bytes"));
@@ -85,8 +85,8 @@ fn parse(text: &str) -> Result<Arc<Parsed>, String> {
             }
             Err(_) => Err("compilation failed: it is malformed or nested too deeply".to_owned()),
         }
-    })?;
-    Ok(PARSED.keep(text, Arc::new(parsed), BYTES_EACH * text.len()))
+    });
+    PARSED.keep(text, parsed.map(Arc::new), BYTES_EACH * text.len())
 }
 
 /// E1: a step down an expression or a value.

@@ -17,7 +17,8 @@ pub use self::search::{Pattern, Searched};
 use crate::cache::Cache;
 use crate::meter::Meter;
 
-static KNOWN: LazyLock<Cache<Arc<Pattern>>> = LazyLock::new(|| Cache::new(256 << 20));
+/// Also what is no pattern: to find that out takes as long.
+static KNOWN: LazyLock<Cache<Result<Arc<Pattern>, String>>> = LazyLock::new(|| Cache::new(256 << 20));
 /// Those of this crate, by number.
 static OWN: LazyLock<Cache<Option<Arc<Regex>>>> = LazyLock::new(|| Cache::new(256));
 /// The longest pattern, and the most classes of Unicode in one: each is some kilobytes before anything is compiled.
@@ -25,6 +26,8 @@ const TEXT_BYTES_MAX: usize = 100_000;
 const CLASSES_MAX: usize = 1000;
 /// The largest automaton. Go counts a class as one step, here `\pL` has hundreds of states, and may be repeated a thousand times.
 const BYTES_MAX: usize = 32 << 20;
+/// What it takes to keep anything.
+const ENTRY_BYTES: usize = 256;
 /// Of the automata that belong together: some seconds of compiling.
 const TOGETHER_BYTES_MAX: usize = 128 << 20;
 /// Of a search, in a step of work. Kubernetes' price ends one at as many, if it is in a state for each letter of its pattern.
@@ -50,7 +53,7 @@ impl Held {
 /// Why it is none.
 pub fn compile(pattern: &str) -> Result<Arc<Pattern>, String> {
     if let Some(known) = KNOWN.get(pattern) {
-        return Ok(known);
+        return known;
     }
     if pattern.len() > TEXT_BYTES_MAX || [r"\p", r"\P"].iter().any(|class| pattern.matches(class).count() > CLASSES_MAX)
     {
@@ -58,9 +61,9 @@ pub fn compile(pattern: &str) -> Result<Arc<Pattern>, String> {
     }
     let config = NFA::config().which_captures(WhichCaptures::None).nfa_size_limit(Some(BYTES_MAX));
     let built = NFA::compiler().configure(config).build(&translated(pattern));
-    let automaton = built.map_err(|error| error.source().map_or(TOO_LARGE.to_owned(), ToString::to_string))?;
-    let bytes = automaton.memory_usage() + pattern.len();
-    Ok(KNOWN.keep(pattern, Arc::new(Pattern(automaton)), bytes))
+    let built = built.map_err(|error| error.source().map_or(TOO_LARGE.to_owned(), ToString::to_string));
+    let bytes = ENTRY_BYTES + pattern.len() + built.as_ref().map_or_else(String::len, NFA::memory_usage);
+    KNOWN.keep(pattern, built.map(|automaton| Arc::new(Pattern(automaton))), bytes)
 }
 
 /// Whether different patterns can be compiled, and kept, together. It stops compiling once it knows that they can't.
@@ -79,7 +82,7 @@ pub fn fit_together<'a>(patterns: impl IntoIterator<Item = &'a str>) -> bool {
 impl Meter {
     /// Kubernetes charges nothing for compiling, and an expression can compute as many patterns as it likes.
     pub(crate) fn compiled(&mut self, pattern: &str) -> Result<Arc<Pattern>, String> {
-        KNOWN.get(pattern).map(Ok).unwrap_or_else(|| {
+        KNOWN.get(pattern).unwrap_or_else(|| {
             self.work(folding(pattern))?;
             let compiled = compile(pattern);
             self.work(compiled.as_ref().map_or(BYTES_MAX, |it| it.0.memory_usage()) / 16).and(compiled)
@@ -245,11 +248,14 @@ mod tests {
         assert_eq!([("", 'a'), ("", 'b'), ("(?i)", 'c'), ("(?i)", 'd')].map(is_taken), [true, true, true, false]);
     }
 
+    /// One test, as it empties the cache.
     #[test]
-    fn what_is_held_is_not_compiled_again_when_the_cache_has_lost_it() {
+    fn neither_what_was_refused_nor_what_is_held_is_compiled_again() {
+        assert!(compile("(refused").is_err() && KNOWN.get("(refused").is_some());
+
         let mut held = Held::default();
         let first = held.get("held").expect("a pattern");
-        KNOWN.keep("another", compile("another").expect("a pattern"), 256 << 20);
+        drop(KNOWN.keep("another", compile("another"), 256 << 20));
         assert!(KNOWN.get("held").is_none());
         assert!(held.get("held").is_some_and(|again| Arc::ptr_eq(&first, &again)));
     }

@@ -219,3 +219,8 @@ fn a_megabyte_is_held_against_a_usual_pattern() {
     assert_eq!(scope.holds("text.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')"), Ok(true));
     assert!(scope.left() > COST_MAX - CALL_COST_MAX);
 }
+
+#[test]
+fn nonsense_is_read_once() {
+    assert!(parse("once +").is_err() && PARSED.get("once +").is_some());
+}
