@@ -30,6 +30,9 @@ const BYTES_MAX: usize = 32 << 20;
 const ENTRY_BYTES: usize = 256;
 /// Of the automata that belong together: some seconds of compiling.
 const TOGETHER_BYTES_MAX: usize = 128 << 20;
+/// Of ignoring case in one class, and in all that belong together: two seconds.
+const FOLDING_STEPS: usize = 100_000;
+const TOGETHER_FOLDING_STEPS_MAX: usize = 256 * FOLDING_STEPS;
 /// Of a search, in a step of work. Kubernetes' price ends one at as many, if it is in a state for each letter of its pattern.
 const VISITS_EACH_STEP: usize = 4;
 const TOO_LARGE: &str = "error parsing regexp: expression too large";
@@ -67,16 +70,22 @@ pub fn compile(pattern: &str) -> Result<Arc<Pattern>, String> {
 }
 
 /// Whether different patterns can be compiled, and kept, together. It stops compiling once it knows that they can't.
-pub fn fit_together<'a>(patterns: impl IntoIterator<Item = &'a str>) -> bool {
+pub fn fit_together<'a>(patterns: impl IntoIterator<Item = &'a str> + Clone) -> bool {
     let mut bytes = 0;
-    patterns.into_iter().all(|pattern| {
-        bytes += match compile(pattern) {
-            Ok(compiled) => compiled.0.memory_usage(),
-            Err(why) if why == TOO_LARGE => BYTES_MAX,
-            Err(_) => 0,
-        };
-        bytes <= TOGETHER_BYTES_MAX
-    })
+    patterns.clone().into_iter().map(folding).sum::<usize>() <= TOGETHER_FOLDING_STEPS_MAX
+        && patterns.into_iter().all(|pattern| {
+            bytes += made_bytes(pattern, &compile(pattern));
+            bytes <= TOGETHER_BYTES_MAX
+        })
+}
+
+/// What compiling has made, also if it was in vain: before a fault is met, each few letters may have become a class of Unicode.
+fn made_bytes(pattern: &str, compiled: &Result<Arc<Pattern>, String>) -> usize {
+    match compiled {
+        Ok(compiled) => compiled.0.memory_usage(),
+        Err(why) if why == TOO_LARGE => BYTES_MAX,
+        Err(_) => BYTES_MAX.min(pattern.len() * 4096),
+    }
 }
 
 impl Meter {
@@ -85,7 +94,7 @@ impl Meter {
         KNOWN.get(pattern).unwrap_or_else(|| {
             self.work(folding(pattern))?;
             let compiled = compile(pattern);
-            self.work(compiled.as_ref().map_or(BYTES_MAX, |it| it.0.memory_usage()) / 16).and(compiled)
+            self.work(made_bytes(pattern, &compiled) / 16).and(compiled)
         })
     }
 
@@ -120,14 +129,15 @@ impl Meter {
 
 /// The work of ignoring case, at the worst: each letter of a class is looked at, and it may have a million.
 fn folding(pattern: &str) -> usize {
-    const A_CLASS: usize = 100_000;
     let is_flag = |letter: &char| letter.is_ascii_alphabetic() || *letter == '-';
     // As it is compiled; after `x`, which Go hasn't, blanks may stand anywhere.
-    let may_fold = |group: &str| group.chars().take_while(is_flag).any(|flag| matches!(flag, 'i' | 'x'));
-    let ignores_case = pattern.len() <= TEXT_BYTES_MAX && translated(pattern).split("(?").skip(1).any(may_fold);
-    let classes =
-        || ["[", r"\p", r"\P", r"\D", r"\S", r"\W"].iter().map(|class| pattern.matches(class).count()).sum::<usize>();
-    if ignores_case { A_CLASS * classes() } else { 0 }
+    let text = if pattern.len() <= TEXT_BYTES_MAX { translated(pattern) } else { return 0 };
+    let has_flag = |flag| text.split("(?").skip(1).any(|group| group.chars().take_while(is_flag).any(|it| it == flag));
+    let count = |signs: &[&str]| signs.iter().map(|sign| pattern.matches(sign).count()).sum::<usize>();
+    // Between letters of ASCII there are few, and a class is negated afterwards, unless it stands within another.
+    let is_narrow = pattern.is_ascii() && count(&[r"\x", r"\u", r"\U", "[:"]) == 0 && !has_flag('x');
+    let classes = count(&[r"\p", r"\P", r"\D", r"\S", r"\W"]) + if is_narrow { 0 } else { count(&["["]) };
+    if has_flag('i') || has_flag('x') { FOLDING_STEPS * classes } else { 0 }
 }
 
 /// A pattern of this crate's, for the library's own search: that is faster and has no bound, which these don't need.
@@ -242,10 +252,20 @@ mod tests {
 
     #[test]
     fn what_is_costly_to_compile_is_paid_for_before_and_by_all_selectors_of_an_object() {
-        let selector = |flags: &str, name: char| format!("''.matches('{flags}{name}{}')", "[a-z]".repeat(60));
+        let selector = |flags: &str, name: char| format!("''.matches('{flags}{name}{}')", r"[a-\\x7a]".repeat(60));
         let budget = crate::check::Budget::default();
         let is_taken = |(flags, name)| crate::check::selector(&selector(flags, name), &budget).is_ok();
         assert_eq!([("", 'a'), ("", 'b'), ("(?i)", 'c'), ("(?i)", 'd')].map(is_taken), [true, true, true, false]);
+    }
+
+    #[test]
+    fn wide_classes_whose_case_is_ignored_are_counted_together() {
+        let fit = |flags: &str, class: &str| {
+            let patterns = ["a", "b"].map(|name| format!("{flags}{name}{}", class.repeat(150)));
+            fit_together(patterns.iter().map(String::as_str))
+        };
+        assert_eq!([fit("", "[a-ž]"), fit("(?i)", "[^a-z]"), fit("(?i)", "[a-ž]")], [true, true, false]);
+        assert!(!fit("(?i)", "[[:a[^b]:]]") && !fit("(?ix)", "[ ]a[^b]]"));
     }
 
     /// One test, as it empties the cache.

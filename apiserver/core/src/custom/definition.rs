@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use x509_parser::pem::Pem;
 
-use super::{approval, keywords, schema, structural};
+use super::{approval, keywords, rules, schema, structural};
 use crate::kinds::Seen;
 use crate::meta;
 
@@ -269,8 +269,7 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
     }
     let patterns = schema::all_of(&definition["spec"]).filter_map(|part| part["pattern"].as_str());
     if !expressions::pattern::fit_together(HashSet::<_>::from_iter(patterns)) {
-        return causes
-            .push(Cause::worded("spec.versions", "Forbidden: the patterns of its schemas are too large together"));
+        return causes.push(rules::beyond("spec.versions", "the patterns of its schemas are too large together"));
     }
     // What all versions have alike is the definition's own in the first form that Kubernetes had of it, which it blames.
     let mut alike = vec!["additionalPrinterColumns", "subresources", "selectableFields", "schema"];

@@ -268,7 +268,13 @@ impl Compiler<'_> {
     }
 }
 
-/// Whether rules are blamed for nothing but what they may cost.
+/// That a definition is beyond a bound which Kubernetes hasn't. It [`is_of_cost`], so one that was stored before can still be
+/// labelled, and lose its finalizers.
+pub(super) fn beyond(place: &str, why: &str) -> Cause {
+    Cause::worded(place, format!("Forbidden: the estimated cost of the definition exceeds budget: {why}"))
+}
+
+/// Whether a definition is blamed for nothing but what it may cost.
 pub(crate) fn is_of_cost(cause: &Cause) -> bool {
     let told = cause.to_string();
     let why = told.strip_prefix(cause.field()).unwrap_or_default();
