@@ -275,6 +275,7 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
     let mut alike = vec!["additionalPrinterColumns", "subresources", "selectableFields", "schema"];
     alike.retain(|field| versions.iter().all(|other| other[field] == versions[0][field]));
     let has_status = |version: &Value| meta::at(version, "/subresources/status").is_some();
+    let mut spent = structural::Spent::default();
     for (index, version) in versions.iter().enumerate() {
         let place = format!("spec.versions[{index}]");
         let name = meta::text(version, "/name");
@@ -313,7 +314,7 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
         if has_status {
             causes.extend(keywords::beside_status(schema, &place));
         }
-        structural::check(schema, &place, causes);
+        structural::check(schema, &place, &mut spent, causes);
     }
 }
 

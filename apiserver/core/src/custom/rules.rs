@@ -32,12 +32,17 @@ pub(super) fn exist(schema: &Value) -> bool {
 
 /// The rules that a value breaks; `old` is what it was.
 pub(super) fn broken(schema: &Value, value: &Value, old: Option<&Value>) -> Vec<Cause> {
-    Judge::run(false, schema, value, old)
+    broken_within(&mut 0, schema, value, old)
+}
+
+/// The same, as one of several values that have one bound; adds to what they have `cost`.
+pub(super) fn broken_within(cost: &mut usize, schema: &Value, value: &Value, old: Option<&Value>) -> Vec<Cause> {
+    Judge::run(false, cost, schema, value, old)
 }
 
 /// The rules that it may go on breaking: what was let in may stay as it is, whatever rules came since.
 pub(super) fn ratcheted(schema: &Value, value: &Value, old: &Value) -> Vec<Cause> {
-    Judge::run(true, schema, value, Some(old))
+    Judge::run(true, &mut 0, schema, value, Some(old))
 }
 
 struct Judge<'a> {
@@ -48,9 +53,17 @@ struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    fn run(of_ratcheted: bool, schema: &'a Value, value: &'a Value, old: Option<&'a Value>) -> Vec<Cause> {
+    fn run(
+        of_ratcheted: bool,
+        cost: &mut usize,
+        schema: &'a Value,
+        value: &'a Value,
+        old: Option<&'a Value>,
+    ) -> Vec<Cause> {
         let mut judge = Self { of_ratcheted, scope: Scope::default(), causes: Faults::default() };
+        judge.scope.allow(expressions::COST_MAX - *cost);
         judge.value(schema, value, old, "");
+        *cost = expressions::COST_MAX - judge.scope.left();
         judge.causes.found
     }
 

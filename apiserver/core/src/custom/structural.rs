@@ -19,8 +19,23 @@ const OF_STRUCTURE: [(&[&str], &str); 3] = [
     (&["nullable", OPEN, EMBEDDED, EITHER], "false"),
 ];
 
+/// What the checks of all schemas of a definition have taken.
+#[derive(Default)]
+pub(super) struct Spent {
+    /// Of holding defaults against their schemas.
+    effort: check::Effort,
+    /// Of holding them against their rules.
+    cost: usize,
+}
+
+impl Spent {
+    fn is_too_much_for_defaults(&self) -> bool {
+        self.effort.is_spent() || self.cost >= expressions::COST_MAX
+    }
+}
+
 /// What is wrong with the schema at a place.
-pub(super) fn check(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
+pub(super) fn check(schema: &Value, place: &str, spent: &mut Spent, causes: &mut Vec<Cause>) {
     let unsound = keywords::check(schema, place, causes);
     if schema::all(schema).any(keywords::is_foreign) {
         return;
@@ -38,7 +53,7 @@ pub(super) fn check(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
         rules::check(schema, place, &unsound, causes);
     }
     if causes.len() == before {
-        defaults(schema, None, place, causes);
+        defaults(schema, None, place, spent, causes);
     }
 }
 
@@ -170,20 +185,25 @@ fn members<'a>(schema: &'a Value, place: &str) -> impl Iterator<Item = (&'a Valu
 type Surround<'a> = &'a dyn Fn(Value) -> Value;
 
 /// A default is what its schema asks for.
-fn defaults(schema: &Value, surround: Option<Surround<'_>>, place: &str, causes: &mut Vec<Cause>) {
+fn defaults(schema: &Value, surround: Option<Surround<'_>>, place: &str, spent: &mut Spent, causes: &mut Vec<Cause>) {
+    if spent.is_too_much_for_defaults() {
+        return;
+    }
     if let Some(default) = schema.get("default").filter(|default| !default.is_null()) {
         let mut found = match surround {
             Some(surround) => Vec::from_iter(spoils_object(default, surround)),
             None => Vec::from_iter(has_unknown_fields(schema, default)),
         };
         if found.is_empty() || surround.is_none() {
-            found.extend(check::faults(schema, default, None, ""));
+            found.extend(check::faults_within(&spent.effort, schema, default, None, ""));
         }
-        if found.is_empty() {
-            found = rules::broken(schema, default, None);
+        for old in [None, Some(default)] {
+            if found.is_empty() {
+                found = rules::broken_within(&mut spent.cost, schema, default, old);
+            }
         }
-        if found.is_empty() {
-            found = rules::broken(schema, default, Some(default));
+        if spent.is_too_much_for_defaults() {
+            found = vec![rules::beyond("", "it takes too long to check its defaults")];
         }
         causes.extend(found.into_iter().map(|cause| cause.below(&format!("{place}.default"))));
     }
@@ -194,7 +214,7 @@ fn defaults(schema: &Value, surround: Option<Surround<'_>>, place: &str, causes:
             surround.iter().fold(part, |part, surround| surround(part))
         };
         let is_common = is(schema, EMBEDDED) && name.is_some_and(|name| OF_OBJECTS.contains(&name));
-        defaults(inner, (is_common || surround.is_some()).then_some(&around), &below, causes);
+        defaults(inner, (is_common || surround.is_some()).then_some(&around), &below, spent, causes);
     }
 }
 
@@ -236,7 +256,7 @@ mod tests {
 
     fn faults(schema: Value) -> Vec<String> {
         let mut causes = Vec::new();
-        check(&schema, "schema", &mut causes);
+        check(&schema, "schema", &mut Spent::default(), &mut causes);
         causes.iter().map(|cause| cause.to_string()).collect()
     }
 
@@ -258,6 +278,25 @@ mod tests {
         // Defaults are looked at when the rest is sound.
         let wrong = json!({"type": "object", "properties": {"c": {"type": "integer", "default": "x"}}});
         assert!(faults(wrong)[0].starts_with("schema.properties[c].default: Invalid value"));
+    }
+
+    /// Each of them is far within the bounds of an object.
+    #[test]
+    fn all_defaults_have_the_bounds_of_one_object() {
+        let text = "a".repeat(100_000);
+        let long = json!({"type": "string", "default": text, "allOf": vec![json!({"minLength": 1}); 500]});
+        let rule = json!({"rule": format!("'{}'.contains(self)", &text[..7500])});
+        let ruled =
+            json!({"type": "string", "default": text[..7500], "maxLength": 7500, "x-kubernetes-validations": [rule]});
+        for one in [long, ruled] {
+            let so_many = |count: u32| {
+                let properties = Value::from_iter((0..count).map(|name| (format!("p{name}"), one.clone())));
+                faults(json!({"type": "object", "properties": properties}))
+            };
+            assert_eq!(so_many(2), Vec::<String>::new());
+            let told = so_many(20);
+            assert!(matches!(&told[..], [only] if only.ends_with("too long to check its defaults")), "{told:?}");
+        }
     }
 
     #[test]
