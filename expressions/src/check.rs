@@ -56,6 +56,13 @@ impl Default for Budget {
     }
 }
 
+impl Budget {
+    /// Whether more was asked of it than it had.
+    pub fn is_spent(&self) -> bool {
+        self.0.borrow().is_spent
+    }
+}
+
 /// What is known of an expression that may speak of these variables. Sizes are those of the first one's parts.
 ///
 /// # Errors
@@ -64,7 +71,11 @@ pub fn expression<'a>(text: &str, variables: &[(&str, Type<'a>)]) -> Result<Know
     within(text, variables, &Budget::default())
 }
 
-fn within<'a>(text: &str, variables: &[(&str, Type<'a>)], budget: &Budget) -> Result<Known<'a>, String> {
+/// The same, as one of several that share a budget.
+///
+/// # Errors
+/// Why it can't be compiled.
+pub fn within<'a>(text: &str, variables: &[(&str, Type<'a>)], budget: &Budget) -> Result<Known<'a>, String> {
     let root = variables.first().map_or(Type::DYN, |(_, ty)| ty.clone());
     let (parsed, blamed) = (parse(text)?, &OnceCell::new());
     let mut names = Names { root, variables: Vec::new(), may_mix: false, meter: budget.0.clone(), blamed };

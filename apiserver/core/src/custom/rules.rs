@@ -188,9 +188,15 @@ pub(super) fn check_form(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
 }
 
 /// Refuses rules that can't be compiled, or may cost too much. Those at the places that are `unsound` have no types to go by.
-pub(super) fn check(schema: &Value, place: &str, unsound: &HashSet<String>, causes: &mut Vec<Cause>) {
+pub(super) fn check(
+    schema: &Value,
+    place: &str,
+    unsound: &HashSet<String>,
+    budget: &check::Budget,
+    causes: &mut Vec<Cause>,
+) {
     const BLAMED_MAX: usize = 4;
-    let mut compiler = Compiler { unsound, costs: Vec::new(), causes };
+    let mut compiler = Compiler { unsound, budget, costs: Vec::new(), causes };
     compiler.part(schema, place, Some(1.0), None);
     let mut costs = compiler.costs;
     let factor = costs.iter().map(|(cost, _)| cost).sum::<f64>() / SCHEMA_COST_MAX;
@@ -204,6 +210,7 @@ pub(super) fn check(schema: &Value, place: &str, unsound: &HashSet<String>, caus
 
 struct Compiler<'a> {
     unsound: &'a HashSet<String>,
+    budget: &'a check::Budget,
     /// Of each expression, with its place.
     costs: Vec<(f64, String)>,
     causes: &'a mut Vec<Cause>,
@@ -213,7 +220,7 @@ impl Compiler<'_> {
     /// A part occurs so many `times` at most, and `within` a list whose elements have no identity.
     fn part(&mut self, schema: &Value, place: &str, times: Option<f64>, within: Option<&str>) {
         let rules = items(schema, RULES);
-        if !rules.is_empty() && !self.unsound.contains(place) {
+        if !rules.is_empty() && !self.unsound.contains(place) && !self.budget.is_spent() {
             self.rules(schema, &format!("{place}.x-kubernetes-validations"), times, within);
         }
         let (each, within) = match text(schema, "/type") {
@@ -241,6 +248,9 @@ impl Compiler<'_> {
             if is_compiled && says(rule, "messageExpression") {
                 self.expression(rule, "messageExpression", schema, 1.0, place);
             }
+            if self.budget.is_spent() {
+                return self.causes.push(beyond(place, "the patterns of its rules are too large together"));
+            }
             let at = &mut Blamed { schema: rule, place, causes: self.causes };
             match (is_compiled && expressions::mentions(text(rule, "/rule"), "oldSelf"), within) {
                 (true, Some(list)) => {
@@ -261,7 +271,8 @@ impl Compiler<'_> {
         let (own, place) = (Type::of(schema), format!("{place}.{field}"));
         let past = if rule["optionalOldSelf"] == true { Type::generic("optional", [own.clone()]) } else { own.clone() };
         let (what, ty) = if field == "rule" { ("cel expression", "bool") } else { (field, "string") };
-        let why = match check::expression(text(&rule[field], ""), &[("self", own), ("oldSelf", past)]) {
+        let why = match check::within(text(&rule[field], ""), &[("self", own), ("oldSelf", past)], self.budget) {
+            _ if self.budget.is_spent() => return false,
             Ok(known) if known.ty.may_be(&[ty]) && !known.ty.is_any() => {
                 let cost = known.cost * times;
                 self.causes.extend(too_costly(

@@ -22,6 +22,8 @@ const OF_STRUCTURE: [(&[&str], &str); 3] = [
 /// What the checks of all schemas of a definition have taken.
 #[derive(Default)]
 pub(super) struct Spent {
+    /// Of compiling the patterns in rules.
+    budget: expressions::check::Budget,
     /// Of holding defaults against their schemas.
     effort: check::Effort,
     /// Of holding them against their rules.
@@ -50,9 +52,9 @@ pub(super) fn check(schema: &Value, place: &str, spent: &mut Spent, causes: &mut
     let schema = &mut schema.clone();
     meta::put(schema, &["/", EMBEDDED].concat(), true.into());
     if causes.len() == before {
-        rules::check(schema, place, &unsound, causes);
+        rules::check(schema, place, &unsound, &spent.budget, causes);
     }
-    if causes.len() == before {
+    if causes.len() == before && !spent.budget.is_spent() {
         defaults(schema, None, place, spent, causes);
     }
 }

@@ -325,3 +325,28 @@ fn a_definition_is_refused_for_what_all_its_objects_would_pay() {
     assert!(refusal(keyed(600)).contains("512 bytes together with their defaults"));
     assert!(refusal(patterns(100)).contains("too large together"));
 }
+
+/// What is wrong with a definition that has this schema, once it was changed so.
+fn refusals(schema: Value, change: impl FnOnce(&mut Value)) -> Vec<Cause> {
+    let mut definition = definition(schema);
+    change(&mut definition);
+    normalize(&mut definition);
+    finish(&mut definition);
+    validate(&definition)
+}
+
+/// Whether that is all, and no reason to refuse a stored definition whose versions stay as they are.
+fn is_beyond(causes: &[Cause], why: &str) -> bool {
+    matches!(causes, [only] if only.to_string().contains(why) && is_of_cost(only))
+}
+
+fn with_rules(rules: impl Iterator<Item = String>) -> Value {
+    json!({"type": "object", "x-kubernetes-validations": Vec::from_iter(rules.map(|rule| json!({"rule": rule})))})
+}
+
+#[test]
+fn the_patterns_of_all_rules_have_one_budget() {
+    let rule = |name| format!("''.matches('(?i){name}{}')", "[a-ž]".repeat(30));
+    assert_eq!(refusals(with_rules((0..2).map(rule)), |_| ()), []);
+    assert!(is_beyond(&refusals(with_rules((2..9).map(rule)), |_| ()), "patterns of its rules"));
+}
