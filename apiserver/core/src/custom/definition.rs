@@ -267,6 +267,9 @@ fn versions(definition: &Value, causes: &mut Vec<Cause>) {
         let why = format!("Invalid value: {stored}: must have the storage version {name}");
         causes.push(Cause::worded("status.storedVersions", why));
     }
+    if let Some(cause) = rules::too_long(&definition["spec"]) {
+        return causes.push(cause);
+    }
     let patterns = schema::all_of(&definition["spec"]).filter_map(|part| part["pattern"].as_str());
     if !expressions::pattern::fit_together(HashSet::<_>::from_iter(patterns)) {
         return causes.push(rules::beyond("spec.versions", "the patterns of its schemas are too large together"));

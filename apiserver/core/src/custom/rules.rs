@@ -17,6 +17,8 @@ use crate::meta::{items, text};
 const RULES: &str = "/x-kubernetes-validations";
 /// What all rules of a schema may be estimated to cost.
 const SCHEMA_COST_MAX: f64 = 1e8;
+/// The different expressions of a definition. A byte may take ten microseconds to read; usual ones repeat a few kilobytes.
+const TEXTS_BYTES_MAX: usize = 256 << 10;
 /// What a rule may give as its reason, and how the message begins then.
 const REASONS: [(&str, &str); 4] = [
     ("FieldValueDuplicate", "Duplicate value"),
@@ -185,6 +187,14 @@ pub(super) fn check_form(schema: &Value, place: &str, causes: &mut Vec<Cause>) {
             }
         }
     }
+}
+
+/// Refuses a definition's `spec` if its rules are too many to be read.
+pub(super) fn too_long(spec: &Value) -> Option<Cause> {
+    let rules = schema::all_of(spec).flat_map(|part| items(part, RULES));
+    let texts: HashSet<_> = rules.flat_map(|rule| [text(rule, "/rule"), text(rule, "/messageExpression")]).collect();
+    (texts.into_iter().map(str::len).sum::<usize>() > TEXTS_BYTES_MAX)
+        .then(|| beyond("spec.versions", &format!("its different rules have more than {TEXTS_BYTES_MAX} bytes")))
 }
 
 /// Refuses rules that can't be compiled, or may cost too much. Those at the places that are `unsound` have no types to go by.

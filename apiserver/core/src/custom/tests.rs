@@ -350,3 +350,10 @@ fn the_patterns_of_all_rules_have_one_budget() {
     assert_eq!(refusals(with_rules((0..2).map(rule)), |_| ()), []);
     assert!(is_beyond(&refusals(with_rules((2..9).map(rule)), |_| ()), "patterns of its rules"));
 }
+
+#[test]
+fn the_different_rules_of_a_definition_are_not_long_together() {
+    let rule = |name| format!("'{name}{}' != ''", "a".repeat(9000));
+    assert_eq!(refusals(with_rules((0..30).map(|_| rule(0))), |_| ()), []);
+    assert!(is_beyond(&refusals(with_rules((0..30).map(rule)), |_| ()), "its different rules"));
+}
