@@ -162,6 +162,7 @@ pub fn validate(definition: &Value) -> Vec<Cause> {
     choice("spec.conversion.strategy", text("/spec/conversion/strategy"), &["None", "Webhook"], &mut causes);
     conversion(&definition["spec"], &mut causes);
     words(&definition["spec"]["names"], &mut causes);
+    causes.extend(keeps_too_much(definition));
     let too_many = too_many(definition);
     if !too_many.is_empty() {
         causes.extend(too_many);
@@ -178,7 +179,20 @@ pub fn validate(definition: &Value) -> Vec<Cause> {
 /// against all others and has all names, in memory that stays, and each column may show all of an object.
 const ELEMENTS_MAX: usize = 128;
 
-/// Those lists of a definition that are beyond [`ELEMENTS_MAX`].
+/// Of the columns and paths of all versions together, and of the accepted names. They become part of a resource, which stays for
+/// as long as the process runs, and anew with each change.
+const KEPT_BYTES_MAX: usize = 64 << 10;
+
+fn keeps_too_much(definition: &Value) -> Option<Cause> {
+    let kept = meta::items(definition, "/spec/versions").iter().flat_map(|version| {
+        ["additionalPrinterColumns", "selectableFields", "subresources"].map(|field| schema::bytes(&version[field]))
+    });
+    let why = format!("its columns, selectable fields and subresources have more than {KEPT_BYTES_MAX} bytes");
+    (kept.sum::<usize>() > KEPT_BYTES_MAX).then(|| rules::beyond("spec.versions", &why))
+}
+
+/// Those lists of a definition that are beyond [`ELEMENTS_MAX`], and accepted names beyond [`KEPT_BYTES_MAX`]: whoever writes the
+/// status may say any.
 pub(crate) fn too_many(definition: &Value) -> Vec<Cause> {
     let own = ["spec.versions", "spec.names.shortNames", "spec.names.categories", "status.acceptedNames.shortNames"];
     let own = own.map(|place| (place.to_owned(), meta::items(definition, &format!("/{}", place.replace('.', "/")))));
@@ -187,7 +201,11 @@ pub(crate) fn too_many(definition: &Value) -> Vec<Cause> {
     });
     let long = own.into_iter().chain(columns).filter(|(_, list)| list.len() > ELEMENTS_MAX);
     let why = |list: &[Value]| format!("Too many: {}: must have at most {ELEMENTS_MAX} items", list.len());
-    long.map(|(place, list)| cause("FieldValueTooMany", place, why(list))).collect()
+    let names = (schema::bytes(&definition["status"]["acceptedNames"]) > KEPT_BYTES_MAX).then(|| {
+        let why = format!("Too long: may not be more than {KEPT_BYTES_MAX} bytes");
+        cause("FieldValueTooLong", "status.acceptedNames", why)
+    });
+    long.map(|(place, list)| cause("FieldValueTooMany", place, why(list))).chain(names).collect()
 }
 
 /// The ways to all parts of a definition, written out. Each fault repeats its way, so many below one long name would fill the memory.

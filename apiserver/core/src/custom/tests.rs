@@ -357,3 +357,24 @@ fn the_different_rules_of_a_definition_are_not_long_together() {
     assert_eq!(refusals(with_rules((0..30).map(|_| rule(0))), |_| ()), []);
     assert!(is_beyond(&refusals(with_rules((0..30).map(rule)), |_| ()), "its different rules"));
 }
+
+#[test]
+fn what_stays_of_a_definition_for_good_is_small() {
+    let with = |place: &str, bytes: usize| {
+        refusals(schema(), |definition| {
+            let scale = json!({"specReplicasPath": ".spec.a", "statusReplicasPath": ".status.a"});
+            let version = &mut definition["spec"]["versions"][1];
+            version["subresources"]["scale"] = scale;
+            version["additionalPrinterColumns"][0]["description"] = "".into();
+            definition["status"] = json!({"acceptedNames": {"singular": ""}});
+            *definition.pointer_mut(place).expect("a text") = format!(".spec.{}", "a".repeat(bytes)).into();
+        })
+    };
+    for place in ["additionalPrinterColumns/0/description", "subresources/scale/specReplicasPath"] {
+        let place = format!("/spec/versions/1/{place}");
+        assert_eq!(with(&place, 60_000), []);
+        assert!(is_beyond(&with(&place, 70_000), "its columns"), "{place}");
+    }
+    let told = with("/status/acceptedNames/singular", 70_000);
+    assert_eq!(Vec::from_iter(told.iter().map(Cause::field)), ["status.acceptedNames"]);
+}
