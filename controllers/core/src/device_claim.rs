@@ -278,10 +278,12 @@ mod tests {
 
     #[test]
     fn claims_that_are_there_are_not_searched_for_each_of_a_pod() {
-        let timed = |seen: &Observed| {
+        let once = |seen: &Observed| {
             let began = std::time::Instant::now();
             (reconcile(seen), began.elapsed())
         };
+        // On a busy machine any one run may be held up.
+        let timed = |seen: &Observed| (0..3).map(|_| once(seen)).min_by_key(|(_, took)| *took).expect("a run");
         let mut seen = many(20_000);
         let (writes, new) = timed(&seen);
         let Some(Write::PatchStatus(_, told)) = writes.last() else { panic!("nothing is told") };

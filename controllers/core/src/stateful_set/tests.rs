@@ -280,11 +280,13 @@ fn a_pod_comes_after_the_last_of_its_claims() {
 #[test]
 fn templates_are_not_searched_for_each_claim() {
     let mut world = with_claims(20_000);
-    let timed = |world: &World| {
+    let once = |world: &World| {
         let began = std::time::Instant::now();
         world.writes();
         began.elapsed()
     };
+    // On a busy machine any one run may be held up.
+    let timed = |world: &World| (0..3).map(|_| once(world)).min().expect("a run");
     let without = timed(&world);
     for n in 0..20_000 {
         world.create(&json!({"metadata": {"name": format!("c{n}-db-0")}}));
