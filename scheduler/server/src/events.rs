@@ -58,7 +58,17 @@ pub(crate) struct Event {
     /// `Normal` or `Warning`.
     pub(crate) kind: &'static str,
     pub(crate) reason: &'static str,
-    pub(crate) message: String,
+    pub(crate) message: Message,
+}
+
+/// As much of some words as an event takes. They may quote a megabyte of a pod, and thousands wait or are remembered.
+#[derive(Debug, Clone)]
+pub(crate) struct Message(String);
+
+impl Message {
+    pub(crate) fn of(words: &str) -> Self {
+        Self(words[..words.floor_char_boundary(MESSAGE_MAX)].to_owned())
+    }
 }
 
 type Key = (String, &'static str, String);
@@ -84,16 +94,8 @@ struct Recorder {
     names: u64,
 }
 
-fn cut(message: &str) -> &str {
-    let mut end = message.len().min(MESSAGE_MAX);
-    while !message.is_char_boundary(end) {
-        end -= 1;
-    }
-    &message[..end]
-}
-
 fn key(event: &Event) -> Key {
-    (event.pod.uid.clone(), event.reason, event.message.clone())
+    (event.pod.uid.clone(), event.reason, event.message.0.clone())
 }
 
 impl Recorder {
@@ -102,7 +104,7 @@ impl Recorder {
         let key = key(event);
         if let Some(said) = self.said.get_mut(&key) {
             said.count += 1;
-            let body = json!({"count": said.count, "lastTimestamp": now, "message": cut(&event.message)});
+            let body = json!({"count": said.count, "lastTimestamp": now, "message": event.message.0});
             return Writing::CountUp { name: said.name.clone(), body };
         }
         self.names += 1;
@@ -121,7 +123,7 @@ impl Recorder {
                 "metadata": {"name": name, "namespace": pod.namespace},
                 "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": pod.namespace, "name": pod.name,
                     "uid": pod.uid, "resourceVersion": pod.resource_version},
-                "type": event.kind, "reason": event.reason, "message": cut(&event.message),
+                "type": event.kind, "reason": event.reason, "message": event.message.0,
                 "source": {"component": event.scheduler}, "reportingComponent": event.scheduler, "reportingInstance": "",
                 "firstTimestamp": now, "lastTimestamp": now, "count": 1,
             }),
@@ -195,7 +197,7 @@ mod tests {
             scheduler: "s".to_owned(),
             kind: "Warning",
             reason: "FailedScheduling",
-            message: message.to_owned(),
+            message: Message::of(message),
         }
     }
 
@@ -225,8 +227,8 @@ mod tests {
 
     #[test]
     fn long_messages_are_cut_between_characters() {
-        assert_eq!(cut(&"é".repeat(600)).len(), 1024);
-        assert_eq!(cut(&format!("a{}", "é".repeat(600))).len(), 1023);
+        assert_eq!(Message::of(&"é".repeat(600)).0.len(), 1024);
+        assert_eq!(Message::of(&format!("a{}", "é".repeat(600))).0.len(), 1023);
     }
 
     #[tokio::test]

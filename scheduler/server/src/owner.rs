@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::events::{Event, Involved};
+use crate::events::{Event, Involved, Message};
 use crate::extenders::{Extenders, Objects};
 use crate::metrics::{Attempt, Metrics, Waits};
 use crate::outbox::{self, Bound, Outbox};
@@ -325,7 +325,7 @@ impl Owner {
         self.metrics.attempted(scheduler_of(&pod), attempt, took);
         if outcome.is_ok() {
             self.has_node(&pod);
-            let message = format!("Successfully assigned {} to {node}", place(&pod));
+            let message = Message::of(&format!("Successfully assigned {} to {node}", place(&pod)));
             let (scheduler, pod) = (by(&pod), Involved::from(&pod.metadata));
             self.event(Event { scheduler, pod, kind: "Normal", reason: "Scheduled", message });
         }
@@ -348,7 +348,7 @@ impl Owner {
                         pod: victim(&evict),
                         kind: "Normal",
                         reason: "Preempted",
-                        message,
+                        message: Message::of(&message),
                     });
                 }
                 self.state.evicted(&evict, made, now);
@@ -387,7 +387,7 @@ impl Owner {
                 self.metrics.attempted(scheduler_of(&tell.pod), Attempt::Unschedulable, Duration::ZERO);
             }
             let (scheduler, pod) = (by(&tell.pod), Involved::from(&tell.pod.metadata));
-            let message = tell.message.clone();
+            let message = Message::of(&tell.message);
             self.event(Event { scheduler, pod, kind: "Warning", reason: "FailedScheduling", message });
         }
         if tell.condition {
