@@ -20,6 +20,7 @@ pub struct SelectorError {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Operator {
+    /// The values are sorted: there may be 250,000.
     In(Vec<String>),
     NotIn(Vec<String>),
     Exists,
@@ -52,7 +53,11 @@ impl Requirement {
                 return Err(objection(text.clone()));
             }
         }
-        let several = || if values.is_empty() { Err(objection("no values".to_owned())) } else { Ok(values.to_vec()) };
+        let several = || {
+            let mut sorted = values.to_vec();
+            sorted.sort_unstable();
+            if sorted.is_empty() { Err(objection("no values".to_owned())) } else { Ok(sorted) }
+        };
         let none =
             |operator| if values.is_empty() { Ok(operator) } else { Err(objection("takes no values".to_owned())) };
         let number = || match values {
@@ -93,8 +98,8 @@ impl Requirement {
         let value = labels.get(&self.key);
         let number = || value.and_then(|v| v.parse::<i64>().ok());
         match &self.operator {
-            Operator::In(values) => value.is_some_and(|v| values.contains(v)),
-            Operator::NotIn(values) => value.is_none_or(|v| !values.contains(v)),
+            Operator::In(values) => value.is_some_and(|v| values.binary_search(v).is_ok()),
+            Operator::NotIn(values) => value.is_none_or(|v| values.binary_search(v).is_err()),
             Operator::Exists => value.is_some(),
             Operator::DoesNotExist => value.is_none(),
             Operator::GreaterThan(bound) => number().is_some_and(|n| n > *bound),
@@ -185,7 +190,7 @@ mod tests {
     fn requirements_match_as_upstream() {
         let mut out = String::new();
         for (operator, values) in [
-            ("In", &["a", "b"][..]),
+            ("In", &["d", "b", "a"][..]),
             ("NotIn", &["a"]),
             ("Exists", &[]),
             ("DoesNotExist", &[]),
@@ -207,7 +212,7 @@ mod tests {
             out.push_str(&format!("k {operator} {values:?}: {shown}\n"));
         }
         expect![[r#"
-            k In ["a", "b"]: no yes no no no
+            k In ["d", "b", "a"]: no yes no no no
             k NotIn ["a"]: yes no yes yes yes
             k Exists []: no yes yes yes yes
             k DoesNotExist []: yes no no no no
