@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use jiff::SignedDuration;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::kubeconfig::{self, Program};
 
@@ -257,8 +258,10 @@ pub(crate) async fn run(args: AgentArgs, shutdown: CancellationToken) -> Result<
     };
     let proxy = proxy_node::run(client, proxy, starts, shutdown.clone());
     crate::memory::forget_start();
+    // This thread is left to the proxy: while it works out the rules of a large Service, pods start all the same.
+    let node = AbortOnDropHandle::new(tokio::spawn(node));
     // One without the other is no node: the supervisor starts both again.
-    tokio::try_join!(async { node.await.context("node agent") }, async { proxy.await.context("service proxy") })?;
+    tokio::try_join!(async { node.await?.context("node agent") }, async { proxy.await.context("service proxy") })?;
     Ok(())
 }
 
