@@ -3,6 +3,8 @@
 //! Signing and checking signatures is the shell's work, as is finding the objects that a token is bound to.
 //! Source: `pkg/serviceaccount/claims.go`, `pkg/registry/core/serviceaccount/storage/token.go`; KEP-1205.
 
+use std::collections::BTreeSet;
+
 use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
@@ -231,11 +233,17 @@ pub fn user(claims: &Value) -> Option<(User, Vec<Needed>)> {
     Some((user, needed))
 }
 
+/// Those of the `wanted` audiences that a token is `meant` for. Whoever asks for a token or a review may name 100,000.
+pub fn among(wanted: &[String], meant: &[impl AsRef<str>]) -> Vec<String> {
+    let meant: BTreeSet<&str> = meant.iter().map(AsRef::as_ref).collect();
+    wanted.iter().filter(|one| meant.contains(one.as_str())).cloned().collect()
+}
+
 /// Why a token that was signed here proves nobody to one of `audiences` at this second, for whoever has it reviewed.
 pub fn objection(claims: &Value, audiences: &[String], unix: i64) -> String {
     let meant = strings(meta::items(claims, "/aud"));
     let go = |list: &[String]| Vec::from_iter(list.iter().map(|one| format!("{one:?}"))).join(" ");
-    if !meant.iter().any(|one| audiences.contains(one)) {
+    if among(audiences, &meant).is_empty() {
         format!("token audiences [{}] is invalid for the target audiences [{}]", go(&meant), go(audiences))
     } else if claims["exp"].as_i64().is_some_and(|ends| ends < unix) {
         "service account token has expired".to_owned()

@@ -120,12 +120,9 @@ impl Issuer {
                 return Ok(None);
             }
         }
-        let meant = |audience: &&String| match claims.get("aud") {
-            Some(Value::Array(all)) => all.iter().any(|one| one == audience.as_str()),
-            Some(one) => one == audience.as_str(),
-            None => false,
-        };
-        Ok(Some((user, audiences.iter().filter(meant).cloned().collect())))
+        let meant = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+        let meant: Vec<&str> = meant.iter().filter_map(Value::as_str).collect();
+        Ok(Some((user, token::among(audiences, &meant))))
     }
 
     /// `/openid/v1/jwks`: what others check tokens with.

@@ -181,7 +181,7 @@ impl Remote {
         user.extra = extra.map(|(key, value)| (key.clone(), strings(value))).collect();
         let said = strings(&status["audiences"]);
         let said = if said.is_empty() { own } else { &said };
-        let meant: Vec<String> = wanted.iter().filter(|one| said.contains(one)).cloned().collect();
+        let meant = apiserver_core::token::among(wanted, said);
         (!user.name.is_empty() && (wanted.is_empty() || !meant.is_empty())).then_some((user, meant))
     }
 
