@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use apiserver_core::authorization::Denial;
 use apiserver_core::meta;
 use apiserver_core::user::User;
-use http::Request;
+use http::{Request, Response};
+use http_body_util::Limited;
+use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
@@ -29,8 +31,10 @@ use crate::config::{ConfigError, Webhook, read_kubeconfig};
 use crate::http::BoxError;
 
 const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// Answers that are remembered.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Answers that are remembered, and the JSON of the status of one.
 const REMEMBERED_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("more than nothing");
+const REMEMBERED_BYTES_MAX: usize = 4 << 10;
 const ALLOWED_FOR: Duration = Duration::from_secs(5 * 60);
 const REFUSED_FOR: Duration = Duration::from_secs(30);
 /// A client goes on with a bad token; each of his requests would be a question.
@@ -89,6 +93,7 @@ fn client(config: &kube::Config) -> Result<kube::Client, BoxError> {
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)
         .map_err(BoxError::from)
+        .map_response(|answer: Response<Incoming>| answer.map(|body| Limited::new(body, ANSWER_BYTES_MAX)))
         .service(legacy::Client::builder(TokioExecutor::new()).build(connector.enable_http1().wrap_connector(tcp)));
     Ok(kube::Client::new(service, ""))
 }
@@ -143,7 +148,9 @@ impl Remote {
             }
             _ => return Err(format!("the answer is no {}", question.kind)),
         };
-        self.remembered.lock().put(digest, (status.clone(), Instant::now() + lasts));
+        if !lasts.is_zero() && status.to_string().len() <= REMEMBERED_BYTES_MAX {
+            self.remembered.lock().put(digest, (status.clone(), Instant::now() + lasts));
+        }
         Ok(status.clone())
     }
 

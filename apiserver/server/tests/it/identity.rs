@@ -1,15 +1,14 @@
-//! Users whom others know: a provider of identities, a webhook, a proxy in front; and nodes that begin.
+//! Users whom others know: a provider of identities, a proxy in front; and nodes that begin.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use apiserver_server::{Authentication, FrontProxy, OidcProvider, Providers, Webhook};
+use apiserver_server::{Authentication, FrontProxy, OidcProvider, Providers};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::Method;
-use http::request::Parts;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use p521::ecdsa::signature::Signer as _;
@@ -17,15 +16,14 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::access::Caller;
-use crate::certificates::own_authority;
 use crate::cluster::Cluster;
-use crate::judges::{GROUP, until};
+use crate::judges::until;
 use crate::outside;
 use crate::wire::{MAPS, call, post};
 
 const ME: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
 
-fn who(caller: &Caller<'_>) -> Value {
+pub(crate) fn who(caller: &Caller<'_>) -> Value {
     caller.post(ME, &json!({})).1["status"]["userInfo"].clone()
 }
 
@@ -288,140 +286,6 @@ fn strangers_are_let_in_where_the_settings_say_and_as_roles_allow() {
     assert_eq!(stranger.get("/.well-known/openid-configuration").0, 401, "the role alone isn't enough");
     let failed = [Caller::with_token(&cluster, "guessed"), Caller::with_certificate(&cluster, "other")];
     assert_eq!(failed.map(|caller| caller.get(keys).0), [401; 2], "who has tried is no stranger");
-}
-
-pub(crate) fn kubeconfig(dir: &Path, url: &str) -> Webhook {
-    let file = dir.join("webhook.kubeconfig");
-    std::fs::write(dir.join("webhook.token"), "ours\n").expect("written");
-    let cluster = json!({"server": url, "certificate-authority": dir.join("ca.crt")});
-    let config = json!({"apiVersion": "v1", "kind": "Config", "current-context": "w", "clusters": [{"name": "w", "cluster": cluster}],
-        "users": [{"name": "w", "user": {"tokenFile": "webhook.token"}}], "contexts": [{"name": "w", "context": {"cluster": "w", "user": "w"}}]});
-    std::fs::write(&file, config.to_string()).expect("written");
-    Webhook { kubeconfig: file, version: "v1".to_owned() }
-}
-
-/// Knows the token `theirs`, and allows its user to read config maps.
-fn outsider(asked: &Parts, review: &Value) -> Value {
-    assert_eq!((asked.uri.path(), asked.headers["authorization"].as_bytes()), ("/ask", &b"Bearer ours"[..]));
-    let spec = &review["spec"];
-    let status = match review["kind"].as_str() {
-        Some("TokenReview") if spec["token"] == "theirs" => {
-            json!({"authenticated": true, "user": {"username": "guest", "groups": ["guests"]}})
-        }
-        Some("SubjectAccessReview") => {
-            let wanted = &spec["resourceAttributes"];
-            json!({"allowed": spec["groups"][0] == "guests" && wanted["resource"] == "configmaps" && wanted["verb"] == "list"})
-        }
-        _ => json!({"authenticated": false}),
-    };
-    json!({"apiVersion": review["apiVersion"], "kind": review["kind"], "status": status})
-}
-
-#[test]
-fn who_is_asked_outside_knows_users_and_what_they_may_do() {
-    let dir = tempfile::tempdir().expect("a folder");
-    own_authority(dir.path(), "-addext subjectAltName=IP:127.0.0.1");
-    let cluster = Cluster::told(&[], |config, _| {
-        let address = outside::serve(dir.path(), outsider);
-        let webhook = kubeconfig(dir.path(), &format!("https://{address}/ask"));
-        config.authentication.webhook = Some(webhook.clone());
-        config.authorization_webhook = Some(webhook);
-    });
-    let guest = Caller::with_token(&cluster, "theirs");
-    assert_eq!(who(&guest)["username"], "guest");
-    assert_eq!((guest.get(MAPS).0, guest.get("/api/v1/nodes").0), (200, 403));
-    assert_eq!(guest.post(MAPS, &json!({"metadata": {"name": "m"}})).0, 403);
-    assert_eq!(Caller::with_token(&cluster, "nobodys").get("/api").0, 401);
-}
-
-/// A cluster whose webhook answers as the token, or the object's name, says; and how often it was asked.
-fn told_by_name() -> (Cluster, Arc<AtomicUsize>) {
-    let asked = Arc::new(AtomicUsize::new(0));
-    let counted = asked.clone();
-    let answer = move |_: &Parts, review: &Value| {
-        let (spec, number) = (&review["spec"], counted.fetch_add(1, Ordering::Relaxed));
-        let mut status = json!({"authenticated": true, "user": {"username": "guest"}, "allowed": true});
-        match spec["token"].as_str().or(spec["resourceAttributes"]["name"].as_str()).unwrap_or_default() {
-            "busy" if number % 2 == 0 => return json!({"@code": 500}),
-            "away" => return json!({"@code": 503}),
-            "list" => return json!([1]),
-            "pod" => return json!({"kind": "Pod", "status": status}),
-            "no" => status = json!({}),
-            "for-another" => status["audiences"] = json!(["another"]),
-            "never" => status = json!({"denied": true}),
-            "both" => status["denied"] = true.into(),
-            "of-v1" => status["allowed"] = (spec["resourceAttributes"]["version"] == "v1").into(),
-            _ => {}
-        }
-        json!({"status": status})
-    };
-    let cluster = Cluster::told(&[], |config, place| {
-        let webhook = kubeconfig(&place(""), &format!("https://{}/", outside::serve(&place(""), answer)));
-        (config.authentication.webhook, config.authorization_webhook) = (Some(webhook.clone()), Some(webhook));
-    });
-    (cluster, asked)
-}
-
-/// As kube-apiserver 1.34 does.
-#[test]
-fn who_is_asked_outside_about_a_token_is_believed_only_for_its_audience() {
-    let (cluster, asked) = told_by_name();
-    let code = |token| Caller::with_token(&cluster, token).get("/api").0;
-    assert_eq!(["busy", "no", "no"].map(code), [200, 401, 401]);
-    assert_eq!(asked.load(Ordering::Relaxed), 3, "twice for the first, and a no is remembered");
-    assert_eq!(["for-another", "away", "list", "pod"].map(code), [401; 4]);
-    let is_for_another = |token: &str| {
-        let review = json!({"spec": {"token": token, "audiences": ["another"]}});
-        post(&cluster, "/apis/authentication.k8s.io/v1/tokenreviews", &review).1["status"]["authenticated"] == true
-    };
-    assert_eq!(["for-another", "plain"].map(is_for_another), [true, false]);
-}
-
-/// As kube-apiserver 1.34 does.
-#[test]
-fn who_is_asked_outside_about_a_right_and_gives_no_answer_has_not_forbidden_it() {
-    let (cluster, _) = told_by_name();
-    let code = |name| Caller::with_token(&cluster, "s3cret").get(&format!("{MAPS}/{name}")).0;
-    assert_eq!(["busy", "of-v1", "no"].map(code), [404, 404, 403]);
-    assert_eq!(["away", "list", "pod", "both"].map(code), [500; 4]);
-}
-
-#[test]
-fn reviews_tell_of_who_is_asked_outside() {
-    let (cluster, _) = told_by_name();
-    let review = |kind: &str, spec: Value| {
-        let path = format!("/apis/authorization.k8s.io/v1/selfsubject{kind}reviews");
-        Caller::with_token(&cluster, "s3cret").post(&path, &json!({"spec": spec})).1["status"].take()
-    };
-    let may = |name| review("access", json!({"resourceAttributes": {"verb": "get", "resource": "pods", "name": name}}));
-    assert_eq!(["no", "never"].map(may), [json!({"allowed": false}), json!({"allowed": false, "denied": true})]);
-    assert_eq!(review("rules", json!({"namespace": "default"}))["incomplete"], true);
-}
-
-#[test]
-fn a_policy_asks_who_is_outside_too() {
-    let (cluster, _) = told_by_name();
-    let check = |name: &str| format!("authorizer.group('').resource('boats').name({name}).check('sail')");
-    let (first, second) = (check("'yes'"), check("object.data.boat"));
-    let rules =
-        json!([{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}]);
-    let validations = json!([{"expression": format!("{first}.allowed() ? variables.may.allowed() : false"),
-        "messageExpression": "variables.may.errored() ? 'nobody knows' : 'he may not'"}]);
-    let policy = json!({"matchConstraints": {"resourceRules": rules}, "validations": validations,
-        "variables": [{"name": "may", "expression": second}]});
-    let binding = json!({"policyName": "p", "validationActions": ["Deny"]});
-    for (resource, spec) in [("policies", policy), ("policybindings", binding)] {
-        let object = json!({"metadata": {"name": "p"}, "spec": spec});
-        let (code, made) = post(&cluster, &format!("{GROUP}/validatingadmission{resource}"), &object);
-        assert_eq!(code, 201, "{made}");
-    }
-    let told = |boat: &str| {
-        let map = json!({"metadata": {"generateName": "m"}, "data": {"boat": boat}});
-        let (_, answer) = Caller::with_token(&cluster, "s3cret").post(MAPS, &map);
-        answer["message"].as_str().and_then(|said| said.rsplit(": ").next()).map(str::to_owned)
-    };
-    until("the policy doesn't count", || told("no").as_deref() == Some("he may not"));
-    assert_eq!((told("mine"), told("away").as_deref()), (None, Some("nobody knows")));
 }
 
 #[test]

@@ -32,6 +32,7 @@ mod programs;
 mod quotas;
 mod races;
 mod relay;
+mod remote;
 mod removals;
 mod running;
 mod scheduling;

@@ -9,8 +9,8 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
 use super::{Answers, Server, folder, talk};
-use crate::identity::kubeconfig;
 use crate::outside;
+use crate::remote::kubeconfig;
 
 const FLAGS: &str = "--authentication-config=authentication.yaml --admission-control-config-file=admission.yaml
     --service-account-issuer=https://before.example --api-audiences=api,cluster --service-account-max-token-expiration=2h
