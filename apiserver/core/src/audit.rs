@@ -16,6 +16,11 @@ use crate::meta;
 use crate::request::ResourcePath;
 use crate::user::User;
 
+/// Of each text of a Status and of a reference, and the causes of a Status. A refusal repeats what was sent several times, and a few
+/// of megabytes would push all else out of the files that are kept.
+const TEXT_BYTES_MAX: usize = 8 << 10;
+const CAUSES_MAX: usize = 32;
+
 /// A request, as the log tells it.
 #[derive(Debug)]
 pub struct Entry<'a> {
@@ -68,12 +73,14 @@ impl Entry<'_> {
         event["userAgent"] = self.agent.into();
         // A patch is no object: it is shown as it came.
         let ([sent, answered], is_object, omits) = (self.bodies, self.verb != "patch", self.wanted.omit_managed_fields);
-        let (sent, answered) = (bare(sent, omits && is_object), bare(answered, omits));
+        let (sent, mut answered) = (bare(sent, omits && is_object), bare(answered, omits));
         if let Some(place) = self.place {
             event["objectRef"] = reference(place, if is_object { &sent } else { &Value::Null });
+            shorten(&mut event["objectRef"]);
         }
-        let status = match &answered {
+        let status = match &mut answered {
             told if told["kind"] == "Status" && told["apiVersion"] == "v1" => {
+                shorten(told);
                 let mut status = told.clone();
                 if let Some(status) = status.as_object_mut() {
                     status.retain(|field, _| !matches!(field.as_str(), "kind" | "apiVersion"));
@@ -100,6 +107,20 @@ impl Entry<'_> {
             event["annotations"] = json!(self.annotations);
         }
         event
+    }
+}
+
+fn shorten(value: &mut Value) {
+    match value {
+        Value::String(text) if text.len() > TEXT_BYTES_MAX => {
+            *text = format!("{}...TRUNCATED", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
+        }
+        Value::Array(causes) => {
+            causes.truncate(CAUSES_MAX);
+            causes.iter_mut().for_each(shorten);
+        }
+        Value::Object(map) => map.values_mut().for_each(shorten),
+        _ => {}
     }
 }
 
