@@ -90,7 +90,15 @@ pub fn json(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<
 /// # Errors
 /// As of [`raw::read`](crate::raw::read), or that it is [`TooBranched`].
 pub fn value(bytes: &[u8]) -> Result<Value, serde_json::Error> {
-    tree::parse(bytes, &Room::of_request()).map(|(value, _)| value)
+    value_within(bytes, BRANCHES_MAX)
+}
+
+/// The same of another server's JSON that may have so many [`branches`].
+///
+/// # Errors
+/// As of [`value`].
+pub fn value_within(bytes: &[u8], branches: usize) -> Result<Value, serde_json::Error> {
+    tree::parse(bytes, &Room::of(branches)).map(|(value, _)| value)
 }
 
 /// Decodes one YAML document.

@@ -47,11 +47,15 @@ pub struct TooBranched;
 
 impl Room {
     pub(crate) fn of_request() -> Self {
-        Self(Cell::new(BRANCHES_MAX))
+        Self::of(BRANCHES_MAX)
+    }
+
+    pub(crate) fn of(branches: usize) -> Self {
+        Self(Cell::new(branches))
     }
 
     pub(crate) fn unbounded() -> Self {
-        Self(Cell::new(usize::MAX))
+        Self::of(usize::MAX)
     }
 
     /// For one more.

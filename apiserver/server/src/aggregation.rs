@@ -46,6 +46,8 @@ const TRY_EVERY: Duration = Duration::from_millis(200);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// An adapter lists each metric as a resource, once for each kind that has it.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// Of what it says of its types: twice what so many bytes of OpenAPI have.
+const DOCUMENT_BRANCHES_MAX: usize = 4 * api::decode::BRANCHES_MAX;
 /// Between looks at what another server says of its types.
 const DOCUMENT_EVERY: Duration = Duration::from_secs(60);
 
@@ -346,7 +348,8 @@ async fn describe(app: &App, service: &Arc<Value>, group: &str, version: &str) -
     let documents = &app.aggregation.documents;
     match answer.status() {
         StatusCode::OK => {
-            let whole: Value = api::raw::read(answer.body()).map_err(|error| error.to_string())?;
+            let whole =
+                api::decode::value_within(answer.body(), DOCUMENT_BRANCHES_MAX).map_err(|error| error.to_string())?;
             let (part, etag) =
                 (openapi::part(&whole, group, version).into(), answer.headers().get(header::ETAG).cloned());
             documents.lock().insert(name, Document { part, service: service.clone(), etag, seen: Instant::now() });
@@ -387,7 +390,7 @@ async fn first_answer(to: &Destination, path: &str) -> Result<Value, String> {
     let ((_open, answer), others) = asked.await?;
     drop(others);
     let answer = outgoing::read_body(to, answer, ANSWER_BYTES_MAX).await?;
-    api::raw::read(answer.body()).map_err(|error| error.to_string())
+    api::decode::value(answer.body()).map_err(|error| error.to_string())
 }
 
 async fn ask_after(pause: Duration, to: &Destination, path: &str) -> Result<(Sender, Response<Incoming>), String> {
