@@ -14,6 +14,7 @@
 
 use std::slice;
 
+use api::decode::{BRANCHES_MAX, branches};
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::custom::{Version, conversion};
@@ -25,8 +26,9 @@ use serde_json::{Map, Value};
 use crate::app::{App, fresh_uid};
 use crate::router::Target;
 use crate::storage::Stored;
+use crate::webhooks::{Asked, Sort};
 use crate::written::Written;
-use crate::{definitions, read, webhooks};
+use crate::{definitions, large, read, webhooks};
 
 /// Memory that the trees of a page's objects take at once, and one more. A few bytes make a large tree, and defaults make it of none.
 const TREES_BYTES_MAX: usize = 64 << 20;
@@ -104,7 +106,7 @@ impl Decoded {
 }
 
 /// About the bytes that a tree takes.
-fn memory(tree: &Value) -> usize {
+pub(crate) fn memory(tree: &Value) -> usize {
     /// A map's first node has room for eleven.
     const NODE_BYTES: usize = 11 * size_of::<(String, Value)>();
     let members = |map: &Map<String, Value>| map.iter().map(|(key, one)| key.len() + memory(one)).sum::<usize>();
@@ -127,6 +129,12 @@ pub(crate) async fn straight_or_decoded(
     let made: Vec<Option<Bytes>> = found.iter().map(straight).collect();
     let others: Vec<Stored> =
         found.iter().zip(&made).filter(|(_, made)| made.is_none()).map(|(one, _)| one.clone()).collect();
+    let mut decoded = decode_many(app, target, &others).await?.into_iter().map(Shown::Decoded);
+    Ok(made.into_iter().filter_map(|made| made.map(Shown::Straight).or_else(|| decoded.next())).collect())
+}
+
+/// Decodes objects of which there may be more than would fit as trees.
+pub(crate) async fn decode_many(app: &App, target: &Target, found: &[Stored]) -> Result<Vec<Decoded>, Status> {
     let (mut trees, mut texts) = (0, 0);
     let keep = |object: Value| {
         if trees < TREES_BYTES_MAX {
@@ -139,8 +147,7 @@ pub(crate) async fn straight_or_decoded(
             "these objects are too large with the defaults that their definition gives them; ask for smaller pages";
         if texts > TEXTS_BYTES_MAX { Err(Status::internal(why)) } else { Ok(Decoded::Text(json)) }
     };
-    let mut decoded = decode_each(app, target, &others, keep).await?.into_iter().map(Shown::Decoded);
-    Ok(made.into_iter().filter_map(|made| made.map(Shown::Straight).or_else(|| decoded.next())).collect())
+    decode_each(app, target, found, keep).await
 }
 
 /// Decodes what is stored, in the target's version.
@@ -259,9 +266,11 @@ pub(crate) async fn bring(
     };
     let asked: Vec<&Value> = others.iter().map(|index| &objects[*index]).collect();
     let id = fresh_uid();
-    let answer =
-        webhooks::ask(app, webhooks::Sort::Converting, hook, &conversion::review(hook, &asked, version, &id), None)
-            .await;
+    large::keeps(|| objects.iter().map(memory).sum());
+    let review = conversion::review(hook, &asked, version, &id).to_string().into();
+    // They may grow by it.
+    let branches = BRANCHES_MAX + 2 * asked.iter().map(|object| branches(object)).sum::<usize>();
+    let answer = webhooks::ask(app, Sort::Converting, hook, Asked { review, branches }, None).await;
     let answer = answer.map_err(|why| format!("failed: {why}"));
     let converted =
         answer.and_then(|answer| conversion::answered(hook, &asked, version, &id, &answer)).map_err(|why| {

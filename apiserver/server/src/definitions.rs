@@ -314,8 +314,18 @@ pub(crate) fn of_kind(app: &App, kind: &Value) -> Option<Target> {
     Some(Target { custom: Some(custom), ..all })
 }
 
-/// The objects of a kind (`apiVersion`, `kind`) that a reference names, or selects by labels.
+/// All that is [`referred`] to at once, of a kind that only the cluster's owners write.
 pub(crate) async fn objects(app: &App, kind: &Value, namespace: &str, reference: &Value) -> Result<Vec<Value>, Status> {
+    referred(app, kind, namespace, reference).await?.into_iter().map(conversion::Decoded::object).collect()
+}
+
+/// The objects of a kind (`apiVersion`, `kind`) that a reference names, or selects by labels.
+pub(crate) async fn referred(
+    app: &App,
+    kind: &Value,
+    namespace: &str,
+    reference: &Value,
+) -> Result<Vec<conversion::Decoded>, Status> {
     let Some(mut target) = of_kind(app, kind) else { return Ok(Vec::new()) };
     if target.resource.namespaced {
         target.namespace = namespace.to_owned();
@@ -323,7 +333,7 @@ pub(crate) async fn objects(app: &App, kind: &Value, namespace: &str, reference:
     target.name = reference["name"].as_str().map(str::to_owned);
     if target.name.is_some() {
         let found = app.storage.get_followed(&target.key()).await.map_err(storage_status)?;
-        return conversion::decode_all(app, &target, found.as_slice()).await;
+        return conversion::decode_many(app, &target, found.as_slice()).await;
     }
     let mut options = ListOptions::parse(&Query::default(), false)?;
     if let Some(selector) = reference.get("selector") {
@@ -331,7 +341,7 @@ pub(crate) async fn objects(app: &App, kind: &Value, namespace: &str, reference:
         options.labels = selector.map_err(|error| Status::bad_request(error.to_string()))?;
     }
     let listed = read::collect(app, &target, &options).await?;
-    conversion::decode_all(app, &target, &listed).await
+    conversion::decode_many(app, &target, &listed).await
 }
 
 /// Ends the definitions that are being deleted (D1), and looks after those that lack names: another had them, or the second

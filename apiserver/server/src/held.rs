@@ -135,6 +135,12 @@ impl Account {
         Held { account: self.clone(), bytes }
     }
 
+    /// The same if there are none, or half of his bound is left then: his other requests aren't to be refused for these.
+    pub(crate) fn hold_in_half(&self, bytes: usize) -> Option<Held> {
+        let held = self.hold(bytes);
+        (bytes == 0 || self.bytes() <= self.0.bytes_max / 2).then_some(held)
+    }
+
     /// Waits until he may expect another answer of the store's, which can only be counted when it has come. Never `None`.
     pub(crate) async fn expect(&self) -> Option<SemaphorePermit<'_>> {
         self.0.expected.acquire().await.ok()

@@ -11,6 +11,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use api::decode::BRANCHES_MAX;
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::admission::act::Act;
@@ -25,10 +26,11 @@ pub(crate) use self::panel::Remembered;
 use self::panel::{Bound, Hook, Panels};
 use self::questions::Questions;
 use crate::app::{App, fresh_uid};
+use crate::conversion::Decoded;
 use crate::http::Call;
 use crate::router::Target;
-use crate::webhooks::Sort;
-use crate::{admission, body, conversion, definitions, webhooks};
+use crate::webhooks::{Asked, Sort};
+use crate::{admission, body, conversion, definitions, large, webhooks};
 
 pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
 
@@ -101,6 +103,12 @@ impl<'a> Judges<'a> {
         Ok(())
     }
 
+    /// Before any of them is waited for. A write has each of its objects about twice.
+    async fn prepare(&self, old: &Value, new: &Value) -> Result<(), Status> {
+        large::keeps(|| 2 * (conversion::memory(old) + conversion::memory(new)));
+        self.find_namespace().await
+    }
+
     fn act<'b>(&'b self, old: &'b Value, new: &'b Value) -> Act<'b> {
         Act {
             operation: self.operation,
@@ -159,7 +167,7 @@ impl<'a> Judges<'a> {
     /// Asks those that may refuse the write: all policies, then all webhooks at once. The first refusal counts.
     pub(crate) fn validate<'b>(&'b self, old: &'b Value, new: &'b Value) -> BoxFuture<'b, Result<(), Status>> {
         Box::pin(async move {
-            self.find_namespace().await?;
+            self.prepare(old, new).await?;
             let mut new = Cow::Borrowed(new);
             if self.operation == "UPDATE" {
                 meta::set(new.to_mut(), "resourceVersion", meta::resource_version(old));
@@ -183,17 +191,16 @@ impl<'a> Judges<'a> {
         let Some(shown) = self.meant(old, new, |act| policy::concerns(policy, binding, act)) else { return Ok(()) };
         let [old, new] = self.show(shown, old, new).await?;
         let act = Act { shown, ..self.act(&old, &new) };
-        let all = self.params(policy, binding, &act).await?;
-        let judge = || {
-            let mut remarks = Remarks::default();
-            let verdict = all.iter().try_for_each(|params| policy::judge(policy, binding, &act, params, &mut remarks));
-            (verdict, remarks)
-        };
-        let (verdict, Remarks { warnings, annotations, .. }) = self.questions.settle(judge).await;
-        let mut remarks = self.call.remarks.lock();
-        remarks.warn(warnings);
-        for (key, value) in annotations {
-            remarks.annotations.entry(key).or_insert(value);
+        let mut verdict = Ok(());
+        for params in self.params(policy, binding, &act).await? {
+            let judge = |params: &Value| {
+                let mut remarks = Remarks::default();
+                (policy::judge(policy, binding, &act, params, &mut remarks), remarks)
+            };
+            let params = params.object()?;
+            let (judged, remarks) = self.questions.settle(|| judge(&params)).await;
+            policy::gather(&mut self.call.remarks.lock(), remarks);
+            verdict = verdict.and(judged);
         }
         verdict
     }
@@ -225,11 +232,13 @@ impl<'a> Judges<'a> {
     /// What a webhook makes of the object, if it changes it.
     async fn ask(&self, hook: &Value, place: Place<'_>, act: &Act<'_>) -> Result<Option<Value>, Status> {
         let (name, review, begun) =
-            (meta::text(hook, "/name"), webhook::review(hook, act, &fresh_uid()), Instant::now());
+            (meta::text(hook, "/name"), webhook::review(hook, act, fresh_uid()), Instant::now());
         // The latter as metrics call it.
         let (sort, kind) = if place.is_mutating { (Sort::Mutating, "admit") } else { (Sort::Validating, "validating") };
         let left = self.call.deadline.map(|deadline| deadline.duration_since(begun.into()));
-        let answer = webhooks::ask(self.app, sort, hook, &review, left).await.map_err(Refusal::Broken);
+        let asked =
+            Asked { review: serde_json::to_vec(&review).map_err(Status::internal)?.into(), branches: BRANCHES_MAX };
+        let answer = webhooks::ask(self.app, sort, hook, asked, left).await.map_err(Refusal::Broken);
         let mut remarks = self.call.remarks.lock();
         let answered = answer.and_then(|answer| webhook::answered(name, place, &review, &answer, &mut remarks));
         place.note_call(name, matches!(&answered, Ok(Some(patched)) if patched != act.new), &mut remarks);
@@ -249,12 +258,13 @@ impl<'a> Judges<'a> {
     }
 
     /// The objects that a binding gives its policy as parameters; null if it takes none.
-    async fn params(&self, policy: &Value, binding: &Value, act: &Act<'_>) -> Result<Vec<Value>, Status> {
-        let Some(kind) = policy["spec"].get("paramKind") else { return Ok(vec![Value::Null]) };
+    async fn params(&self, policy: &Value, binding: &Value, act: &Act<'_>) -> Result<Vec<Decoded>, Status> {
+        let none = || Ok(vec![Decoded::Tree(Value::Null)]);
+        let Some(kind) = policy["spec"].get("paramKind") else { return none() };
         let Some(of_kind) = definitions::of_kind(self.app, kind) else { return params::unknown_kind(policy, act) };
-        let Some(reference) = binding["spec"].get("paramRef") else { return Ok(vec![Value::Null]) };
+        let Some(reference) = binding["spec"].get("paramRef") else { return none() };
         let found = match params::namespace(of_kind.resource, reference, act) {
-            Ok(namespace) => match definitions::objects(self.app, kind, namespace, reference).await {
+            Ok(namespace) => match definitions::referred(self.app, kind, namespace, reference).await {
                 // Their conversion has failed. Not a 429, which the author could bring about, nor a store that is away.
                 Err(status) if status.code() == 500 && policy["spec"]["failurePolicy"] == "Ignore" => {
                     Err("they can't be read")

@@ -10,7 +10,8 @@
 //!
 //! Invariants
 //!   L1  No request waits for a turn while it has one, so none waits for ever.
-//!   L2  Who waits for a turn has no seat; who has a turn waits for no client, and for another server no longer than a second.
+//!   L2  Who waits for a turn has no seat; who has a turn waits for no client, and for another server no longer than a second,
+//!       unless its user has no room for the trees that it would keep without one.
 
 mod debt;
 
@@ -25,7 +26,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 pub(crate) use self::debt::Debt;
-use crate::held::{Account, OPEN_BYTES};
+use crate::held::{Account, Held, OPEN_BYTES};
 use crate::seats::{self, Seat};
 
 /// Less than this takes some milliseconds at the worst.
@@ -46,6 +47,9 @@ struct Work {
     /// L1: it asks once.
     has_asked: Cell<bool>,
     turn: Cell<Option<OwnedSemaphorePermit>>,
+    /// The memory that it [`keeps`] while it waits for another server, and that which is counted since it gave up its turn.
+    trees: Cell<usize>,
+    held: Cell<Option<Held>>,
     /// It has met many bytes: what it computes from there on isn't held against its user's small requests.
     is_large: Cell<bool>,
 }
@@ -125,7 +129,17 @@ fn aside<T>(work: impl FnOnce() -> T) -> T {
 impl Work {
     fn new(account: &Account, seat: Option<Seat>, turn: Option<OwnedSemaphorePermit>) -> Self {
         let has_asked = turn.is_some().into();
-        Self { seat: seat.into(), account: account.clone(), has_asked, turn: turn.into(), is_large: false.into() }
+        let (seat, account, turn) = (seat.into(), account.clone(), turn.into());
+        Self { seat, account, has_asked, turn, trees: 0.into(), held: None.into(), is_large: false.into() }
+    }
+
+    /// Turns bound the trees of a user's requests. Without one they are counted for him.
+    fn give_up_turn(&self) {
+        let Some(turn) = self.turn.take() else { return };
+        match self.account.hold_in_half(self.trees.get()) {
+            Some(held) => self.held.set(Some(held)),
+            None => self.turn.set(Some(turn)),
+        }
     }
 }
 
@@ -174,6 +188,15 @@ async fn take_turn(bytes: usize) -> Result<(), Status> {
     Ok(())
 }
 
+/// The request may be about to [`wait_for`] another server, with trees of so many bytes. A small one isn't asked for them.
+pub(crate) fn keeps(trees: impl FnOnce() -> usize) {
+    let _ = WORK.try_with(|state| {
+        if state.has_asked.get() {
+            state.trees.set(state.trees.get().max(trees()));
+        }
+    });
+}
+
 /// Waits for another server (L2).
 pub(crate) async fn wait_for<T>(answer: impl Future<Output = T>) -> T {
     let mut answer = pin!(answer);
@@ -181,7 +204,7 @@ pub(crate) async fn wait_for<T>(answer: impl Future<Output = T>) -> T {
         return answer;
     }
     // The server's own requests have none.
-    let _ = WORK.try_with(|state| state.turn.take());
+    let _ = WORK.try_with(Work::give_up_turn);
     answer.await
 }
 

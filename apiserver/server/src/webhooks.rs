@@ -43,6 +43,12 @@ pub(crate) enum Sort {
     Converting,
 }
 
+/// A review as JSON, and the [`branches`](api::decode::branches) that its answer may have.
+pub(crate) struct Asked {
+    pub(crate) review: Bytes,
+    pub(crate) branches: usize,
+}
+
 /// A connection to where a `clientConfig` points.
 pub(crate) struct Line {
     sort: Sort,
@@ -115,14 +121,14 @@ pub(crate) async fn ask(
     app: &App,
     sort: Sort,
     hook: &Value,
-    review: &Value,
+    asked: Asked,
     left: Option<Duration>,
 ) -> Result<Value, String> {
     let config = &hook["clientConfig"];
     let seconds = if sort == Sort::Converting { CONVERSION_SECONDS } else { webhook::seconds(hook) };
     // It isn't given up for that: who sets a short timeout mustn't get past a webhook that fails open.
     let query = format!("?timeout={}s", left.map_or(seconds, |left| seconds.min(left.as_secs() + 1)));
-    let sent = Box::pin(send(app, sort, config, &query, review));
+    let sent = Box::pin(send(app, sort, config, &query, asked));
     // In Go's words, which Kubernetes' conformance tests look for.
     let late = |_| Err(format!("failed to call webhook: Post \"{}{query}\": context deadline exceeded", url(config)));
     large::wait_for(tokio::time::timeout(Duration::from_secs(seconds), sent)).await.unwrap_or_else(late)
@@ -176,8 +182,8 @@ pub(crate) async fn of_service(
     Ok(Destination { host: format!("{name}.{namespace}.svc:{port}"), address, tls, proxy: None })
 }
 
-async fn send(app: &App, sort: Sort, config: &Value, query: &str, review: &Value) -> Result<Value, String> {
-    let review = Bytes::from(review.to_string());
+async fn send(app: &App, sort: Sort, config: &Value, query: &str, asked: Asked) -> Result<Value, String> {
+    let Asked { review, branches } = asked;
     let (mut answer, mut line) = exchange(app, sort, config, query, &review).await?;
     let mut at = query.to_owned();
     for _ in 1..REQUESTS_MAX {
@@ -190,7 +196,8 @@ async fn send(app: &App, sort: Sort, config: &Value, query: &str, review: &Value
     if !code.is_success() {
         return Err(format!("{address} answered {code}: {:.256}", String::from_utf8_lossy(body)));
     }
-    let answer = api::raw::read(body).map_err(|error| format!("decoding the answer of {address}: {error}"))?;
+    let answer = api::decode::value_within(body, branches)
+        .map_err(|error| format!("decoding the answer of {address}: {error}"))?;
     keep(app, line);
     Ok(answer)
 }

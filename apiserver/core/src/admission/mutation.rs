@@ -15,6 +15,28 @@ use crate::ownership::schema::Schema;
 use crate::ownership::{self, typed};
 use crate::{lifecycle, meta};
 
+/// What an object may come to between those who change it. More than is stored: it may yet lose its `managedFields`, or be deflated.
+const BRANCHES_MAX: usize = 2 * decode::BRANCHES_MAX;
+const BYTES_MAX: usize = 8 << 20;
+
+/// Ends a write before the next policy or webhook doubles its object once more.
+///
+/// # Errors
+/// 413 if it is far beyond what can be stored.
+pub fn check_size(object: &Value) -> Result<(), Status> {
+    fn bytes(value: &Value) -> usize {
+        2 + match value {
+            Value::Object(map) => map.iter().map(|(key, member)| key.len() + bytes(member)).sum(),
+            Value::Array(list) => list.iter().map(bytes).sum(),
+            _ => value.as_str().map_or(0, str::len),
+        }
+    }
+    if decode::branches(object) > BRANCHES_MAX || bytes(object) > BYTES_MAX {
+        return Err(Status::request_entity_too_large("admission has made the object larger than can be stored"));
+    }
+    Ok(())
+}
+
 /// The kind of what a policy is shown.
 #[derive(Clone, Copy)]
 pub enum Kind<'a> {
@@ -57,7 +79,8 @@ impl<'a> Kind<'a> {
 /// don't hold. Of one that may fail, just the mutations that do are left out.
 ///
 /// # Errors
-/// What the policy couldn't do, unless it may fail; 500 for a patch after which the object isn't of its kind.
+/// What the policy couldn't do, unless it may fail; 500 for a patch after which the object isn't of its kind, and as
+/// [`check_size`].
 pub fn change(
     policy: &Value,
     binding: &Value,
@@ -83,6 +106,7 @@ pub fn change(
             Ok(made) => new = made,
             Err(why) => fail(why)?,
         }
+        check_size(&new)?;
         if matches!(kind, Kind::Own(_)) {
             kind.check(&mut new).map_err(Status::internal)?;
         }
@@ -184,6 +208,21 @@ mod tests {
         let as_robot =
             may("authorizer.serviceAccount('a', 'robot').group('').resource('pods').check('mark').allowed()");
         assert_eq!(changed(mutations, as_robot).expect("left")["metadata"]["labels"], json!({"a": "1"}));
+    }
+
+    #[test]
+    fn an_object_is_not_doubled_again_and_again() {
+        let patch = |expression: String| json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}});
+        let args = "/spec/containers/0/args";
+        let first = patch(format!("[JSONPatch{{op: 'add', path: '{args}', value: ['{}']}}]", "x".repeat(90_000)));
+        let again = format!("JSONPatch{{op: 'copy', from: '{args}/0', path: '{args}/-'}}");
+        let more = patch(format!("[{}]", [again.as_str(); 10].join(",")));
+        let grown = |times| {
+            let mutations: Value =
+                [first.clone()].into_iter().chain(std::iter::repeat_n(more.clone(), times)).collect();
+            changed(mutations, json!([])).map(drop).map_err(|status| status.code())
+        };
+        assert_eq!([grown(3), grown(10)], [Ok(()), Err(413)]);
     }
 
     fn meta_name(one: &Value) -> &str {

@@ -27,12 +27,7 @@ pub fn namespace<'a>(kind: &Resource, reference: &'a Value, act: &Act<'a>) -> Re
 ///
 /// # Errors
 /// The refusal of the write.
-pub fn given(
-    policy: &Value,
-    binding: &Value,
-    act: &Act<'_>,
-    found: Result<Vec<Value>, &str>,
-) -> Result<Vec<Value>, Status> {
+pub fn given<T>(policy: &Value, binding: &Value, act: &Act<'_>, found: Result<Vec<T>, &str>) -> Result<Vec<T>, Status> {
     let why = match found {
         Ok(found) if !found.is_empty() || binding["spec"]["paramRef"]["parameterNotFoundAction"] == "Allow" => {
             return Ok(found);
@@ -48,13 +43,13 @@ pub fn given(
 ///
 /// # Errors
 /// The refusal of the write.
-pub fn unknown_kind(policy: &Value, act: &Act<'_>) -> Result<Vec<Value>, Status> {
+pub fn unknown_kind<T>(policy: &Value, act: &Act<'_>) -> Result<Vec<T>, Status> {
     let [version, kind] = ["/spec/paramKind/apiVersion", "/spec/paramKind/kind"].map(|path| meta::text(policy, path));
     let why = format!("failed to find resource referenced by paramKind: '{version}, Kind={kind}'");
     lack(policy, act, &format!("denied request: failed to configure policy: {why}"))
 }
 
-fn lack(policy: &Value, act: &Act<'_>, told: &str) -> Result<Vec<Value>, Status> {
+fn lack<T>(policy: &Value, act: &Act<'_>, told: &str) -> Result<Vec<T>, Status> {
     if policy["spec"]["failurePolicy"] == "Ignore" {
         return Ok(Vec::new());
     }

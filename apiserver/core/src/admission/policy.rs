@@ -13,6 +13,8 @@ use crate::meta;
 
 /// Of what a policy notes in the audit log under one key.
 const ANNOTATION_CHARS_MAX: usize = 10 * 1024;
+/// The key of the first fault that is to be audited.
+const FAILURE: &str = "validation.policy.admission.k8s.io/validation_failure";
 
 /// Whether a binding makes its policy count for a write, and in which version of the resource.
 pub fn concerns(policy: &Value, binding: &Value, act: &Act<'_>) -> Option<&'static Resource> {
@@ -86,6 +88,19 @@ fn annotate(policy: &Value, scope: &mut Scope<'_>, remarks: &mut Remarks) -> Res
     noted
 }
 
+/// Adds what a policy said with one binding and one parameter to what was said before. Different values of a key are joined.
+/// Source: `validating/dispatcher.go` auditAnnotationCollector.
+pub fn gather(all: &mut Remarks, more: Remarks) {
+    all.warn(more.warnings);
+    for (key, value) in more.annotations {
+        let joins = key != FAILURE;
+        let known = all.annotations.entry(key).or_insert_with(|| value.clone());
+        if joins && known.len() < ANNOTATION_CHARS_MAX && !format!(", {known}, ").contains(&format!(", {value}, ")) {
+            known.extend([", ", &value]);
+        }
+    }
+}
+
 fn whose(policy: &Value, binding: &Value) -> String {
     format!("ValidatingAdmissionPolicy '{}' with binding '{}'", meta::name(policy), meta::name(binding))
 }
@@ -115,10 +130,7 @@ fn answer(
     if does("Audit") {
         let failure = json!([{"message": message, "policy": meta::name(policy), "binding": meta::name(binding),
             "expressionIndex": index, "validationActions": actions}]);
-        remarks
-            .annotations
-            .entry("validation.policy.admission.k8s.io/validation_failure".to_owned())
-            .or_insert(failure.to_string());
+        remarks.annotations.entry(FAILURE.to_owned()).or_insert(failure.to_string());
     }
     if does("Deny") { Err(denial(policy, binding, act, message, reason)) } else { Ok(()) }
 }

@@ -2,10 +2,11 @@
 //!
 //! Source: `admission/v1` AdmissionReview, apiserver `pkg/admission/plugin/webhook`.
 
-use api::merge;
 use api::resources::Resource;
 use api::status::Status;
+use api::{decode, merge};
 use base64::Engine as _;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::act::Act;
@@ -14,6 +15,8 @@ use crate::meta;
 
 /// Seconds that a webhook has if it doesn't say.
 const SECONDS: u64 = 10;
+/// Of what one answer notes in the audit log, keys and values together.
+const ANNOTATION_BYTES_MAX: usize = 64 << 10;
 
 /// Whether a webhook's rules and selectors mean a write, and in which version of the resource.
 pub fn concerns(webhook: &Value, act: &Act<'_>) -> Option<&'static Resource> {
@@ -53,13 +56,30 @@ pub(crate) fn review_version(offered: &Value) -> &str {
         .unwrap_or("v1")
 }
 
-/// The review that a webhook is sent; `id` is a fresh uid.
-pub fn review(webhook: &Value, act: &Act<'_>, id: &str) -> Value {
-    let (mut request, version) = (act.to_json(), review_version(&webhook["admissionReviewVersions"]));
-    (request["uid"], request["object"], request["oldObject"]) = (id.into(), act.new.clone(), act.old.clone());
-    let mut review = json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}")});
-    review["request"] = request;
-    review
+/// An AdmissionReview. It borrows the objects: all validating webhooks are asked at once.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Review<'a> {
+    kind: &'static str,
+    api_version: String,
+    request: Request<'a>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Request<'a> {
+    uid: String,
+    #[serde(flatten)]
+    act: Value,
+    object: &'a Value,
+    old_object: &'a Value,
+}
+
+/// The review that a webhook is sent, with a fresh `uid`.
+pub fn review<'a>(webhook: &Value, act: &Act<'a>, uid: String) -> Review<'a> {
+    let api_version = format!("admission.k8s.io/{}", review_version(&webhook["admissionReviewVersions"]));
+    let request = Request { uid, act: act.to_json(), object: act.new, old_object: act.old };
+    Review { kind: "AdmissionReview", api_version, request }
 }
 
 /// Of the keys under which the audit log has patches. They may tell as much as the object does.
@@ -114,12 +134,12 @@ pub enum Refusal {
 pub fn answered(
     name: &str,
     place: Place<'_>,
-    review: &Value,
+    review: &Review<'_>,
     answer: &Value,
     remarks: &mut Remarks,
 ) -> Result<Option<Value>, Refusal> {
     let broken = |why: &str| Err(Refusal::Broken(format!("received invalid webhook response: {why}")));
-    let (request, Some(response)) = (&review["request"], answer.get("response")) else {
+    let (request, Some(response)) = (&review.request, answer.get("response")) else {
         return broken("webhook response was absent");
     };
     if !matches!(response["allowed"], Value::Bool(_) | Value::Null) {
@@ -127,12 +147,12 @@ pub fn answered(
     }
     let patch = meta::text(response, "/patch");
     // The older version asks less of an answer.
-    if review["apiVersion"] == "admission.k8s.io/v1" {
-        if ["kind", "apiVersion"].iter().any(|field| answer[field] != review[field]) {
+    if review.api_version == "admission.k8s.io/v1" {
+        if answer["kind"] != review.kind || answer["apiVersion"] != review.api_version {
             return broken("expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview");
         }
-        if response["uid"] != request["uid"] {
-            return broken(&format!("expected response.uid={}, got {}", request["uid"], response["uid"]));
+        if response["uid"] != request.uid {
+            return broken(&format!("expected response.uid={:?}, got {}", request.uid, response["uid"]));
         }
         match (place.is_mutating, !patch.is_empty(), response["patchType"].as_str()) {
             (_, false, None) | (true, true, Some("JSONPatch")) => {}
@@ -143,9 +163,7 @@ pub fn answered(
         }
     }
     remarks.warn(meta::items(response, "/warnings").iter().filter_map(Value::as_str).map(str::to_owned));
-    remarks.annotations.extend(
-        meta::string_map(response, "/auditAnnotations").map(|(key, value)| (format!("{name}/{key}"), value.to_owned())),
-    );
+    annotate(name, response, remarks);
     if response["allowed"] != true {
         return Err(Refusal::Denied(denial(name, &response["status"])));
     }
@@ -155,11 +173,26 @@ pub fn answered(
     if !place.is_mutating || matches!(patch.trim_ascii(), b"" | b"null" | b"[]") {
         return Ok(None);
     }
-    let Ok(steps) = api::raw::read::<Vec<Value>>(&patch) else { return broken("response.patch is no list") };
-    let object = patched(name, &request["object"], &patch).map_err(Refusal::Denied)?;
+    let steps = match decode::value(&patch) {
+        Ok(Value::Array(steps)) => steps,
+        Ok(_) => return broken("response.patch is no list"),
+        Err(error) => return broken(&format!("response.patch is no list: {error}")),
+    };
+    let object = patched(name, request.object, &patch).map_err(Refusal::Denied)?;
     let told = json!({"configuration": place.configuration, "webhook": name, "patch": steps, "patchType": "JSONPatch"});
     place.note(PATCHES, told.to_string(), remarks);
     Ok(Some(object))
+}
+
+/// Notes what a response has for the audit log, while there is room. What is noted already stays, as upstream.
+fn annotate(name: &str, response: &Value, remarks: &mut Remarks) {
+    let mut room = ANNOTATION_BYTES_MAX;
+    for (key, value) in meta::string_map(response, "/auditAnnotations") {
+        if let Some(left) = room.checked_sub(name.len() + key.len() + value.len()) {
+            room = left;
+            remarks.annotations.entry(format!("{name}/{key}")).or_insert_with(|| value.to_owned());
+        }
+    }
 }
 
 fn patched(name: &str, shown: &Value, patch: &[u8]) -> Result<Value, Status> {
@@ -256,7 +289,7 @@ mod tests {
         let read = |response: Value| {
             let answer = json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response});
             let (review, mut remarks) =
-                (review(&json!({"admissionReviewVersions": ["v1"]}), &act, "id"), Remarks::default());
+                (review(&json!({"admissionReviewVersions": ["v1"]}), &act, "id".to_owned()), Remarks::default());
             answered(
                 "w.example",
                 Place { configuration: "c", is_mutating: true, round: 0, index: 0 },
@@ -283,6 +316,16 @@ mod tests {
         );
         assert!(matches!(read(json!({"uid": "id", "allowed": "true"})), Err(Refusal::Broken(_))));
         assert!(matches!(read(json!({"uid": "other", "allowed": true})), Err(Refusal::Broken(_))));
+    }
+
+    #[test]
+    fn a_webhook_notes_only_so_much_and_overwrites_nothing() {
+        let mut remarks = Remarks::default();
+        annotate("w.example", &json!({"auditAnnotations": {"0": "first"}}), &mut remarks);
+        let many: Value = (0..100_000).map(|key| (key.to_string(), "later")).collect();
+        annotate("w.example", &json!({"auditAnnotations": many}), &mut remarks);
+        assert_eq!(remarks.annotations["w.example/0"], "first");
+        assert!((1000..5000).contains(&remarks.annotations.len()), "{}", remarks.annotations.len());
     }
 
     #[test]

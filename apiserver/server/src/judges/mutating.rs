@@ -12,6 +12,7 @@ use apiserver_core::admission::webhook::{self, Place};
 use apiserver_core::scale;
 use futures::future::BoxFuture;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use super::{Bound, Hook, Judges};
 use crate::body;
@@ -19,7 +20,11 @@ use crate::body;
 /// Who had his turn and wants another: a policy in any case, a webhook if the object isn't as it left it.
 pub(crate) struct Again<'a> {
     policies: Vec<&'a Bound>,
-    hooks: Vec<(&'a Hook, Value)>,
+    hooks: Vec<(&'a Hook, [u8; 32])>,
+}
+
+fn digest(object: &Value) -> [u8; 32] {
+    Sha256::digest(object.to_string()).into()
 }
 
 fn is_reinvoked(settings: &Value) -> bool {
@@ -34,13 +39,13 @@ impl Judges<'_> {
         new: &'b mut Value,
     ) -> BoxFuture<'b, Result<Again<'own>, Status>> {
         Box::pin(async move {
-            self.find_namespace().await?;
+            self.prepare(old, new).await?;
             let mut policies = self.change_by_all(self.panels.mutating.policies.iter().collect(), old, new).await?;
             policies.retain(|bound| is_reinvoked(&bound.policy["spec"]));
             let mut hooks = Vec::new();
             for hook in &self.panels.mutating.hooks {
                 if self.patch_by(hook, 0, old, new).await? && is_reinvoked(hook.settings()) {
-                    hooks.push((hook, new.clone()));
+                    hooks.push((hook, digest(new)));
                 }
             }
             Ok(Again { policies, hooks })
@@ -57,7 +62,7 @@ impl Judges<'_> {
         Box::pin(async move {
             self.change_by_all(again.policies, old, new).await?;
             for (hook, left) in again.hooks {
-                if left != *new {
+                if left != digest(new) {
                     self.patch_by(hook, 1, old, new).await?;
                 }
             }
@@ -102,7 +107,7 @@ impl Judges<'_> {
         let kind = custom.as_ref().map_or(Kind::Own(sent_as), Kind::Custom);
         let (act, mut changed) = (Act { shown, ..self.act(&old, &new) }, None);
         for params in self.params(policy, binding, &act).await? {
-            let act = Act { new: changed.as_ref().unwrap_or(&*new), ..act };
+            let (params, act) = (params.object()?, Act { new: changed.as_ref().unwrap_or(&*new), ..act });
             let made = self.questions.settle(|| mutation::change(policy, binding, &act, &params, kind)).await?;
             changed = made.or(changed);
         }
@@ -133,6 +138,7 @@ impl Judges<'_> {
     /// Reads what a judge made as a body would be read.
     async fn take_back(&self, shown: &'static Resource, mut changed: Value, new: &mut Value) -> Result<(), Status> {
         let (target, sent_as) = (self.target, self.sent_as(shown));
+        mutation::check_size(&changed)?;
         decode::object(&mut changed, sent_as.ty, Validation::Ignore).map_err(Status::internal)?;
         let mut changed = self.convert(Cow::Owned(changed), shown, target.resource).await?.into_owned();
         if target.subresource() == "scale" {

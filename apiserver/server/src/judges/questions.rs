@@ -4,6 +4,7 @@
 //! Idea.    A question that only he can answer is noted and fails. Then he is asked, and all is evaluated again.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use apiserver_core::authorization::{Attributes, Denial};
 use apiserver_core::user::User;
@@ -15,10 +16,14 @@ use crate::{access, large};
 
 /// An answer may lead to a further question. The cost that a policy may have pays for 28.
 const ROUNDS_MAX: usize = 28;
+/// Each binding with each parameter has a budget of its own. After so long a write stops for others, and to see if it is still wanted.
+const STRETCH: Duration = Duration::from_millis(5);
 
 pub(super) struct Questions {
     app: Arc<App>,
     noted: Mutex<Vec<Question>>,
+    /// How long expressions took since it last stopped.
+    stretch: Mutex<Duration>,
 }
 
 #[derive(Clone)]
@@ -30,7 +35,7 @@ struct Question {
 
 impl Questions {
     pub(super) fn new(app: Arc<App>) -> Self {
-        Self { app, noted: Mutex::default() }
+        Self { app, noted: Mutex::default(), stretch: Mutex::default() }
     }
 
     /// Why a user may do this, or why not, as far as that is known by now.
@@ -52,14 +57,25 @@ impl Questions {
 
     /// What comes of expressions when all that they ask has been answered.
     pub(super) async fn settle<T>(&self, evaluate: impl Fn() -> T) -> T {
-        let mut made = evaluate();
+        let mut made = self.evaluate(&evaluate).await;
         for _ in 0..ROUNDS_MAX {
             let open = self.noted.lock().iter().cloned().enumerate().find(|(_, one)| one.answer.is_none());
             let Some(((at, question), outside)) = open.zip(access::outside(&self.app)) else { break };
             let answer = large::wait_for(Box::pin(outside.judge(&question.user, question.wanted))).await;
             self.noted.lock()[at].answer = Some(answer);
-            made = evaluate();
+            made = self.evaluate(&evaluate).await;
         }
+        made
+    }
+
+    async fn evaluate<T>(&self, evaluate: &impl Fn() -> T) -> T {
+        if *self.stretch.lock() >= STRETCH {
+            *self.stretch.lock() = Duration::ZERO;
+            tokio::task::yield_now().await;
+        }
+        let begun = Instant::now();
+        let made = evaluate();
+        *self.stretch.lock() += begun.elapsed();
         made
     }
 }

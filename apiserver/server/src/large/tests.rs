@@ -63,6 +63,23 @@ async fn a_request_takes_one_turn_however_often_it_asks() {
 }
 
 #[tokio::test]
+async fn those_that_wait_for_a_webhook_without_a_turn_have_half_of_their_users_memory() {
+    let eve = Accounts::new(SMALL_ACCOUNT).of("eve").expect("room");
+    let hanging = || {
+        under_way(&eve, BYTES_MIN, async {
+            keeps(|| SMALL_ACCOUNT / 3);
+            wait_for(pending()).await
+        })
+    };
+    // The third has the turn that the first gave up.
+    let all = [hanging().await, hanging().await, hanging().await];
+    assert!(timeout(2 * PATIENCE, code(&eve, BYTES_MIN)).await.is_err(), "the others keep theirs");
+    assert_eq!(code(&eve, BYTES_MIN - 1).await, 200);
+    all.iter().for_each(JoinHandle::abort);
+    assert_eq!(code(&eve, BYTES_MIN).await, 200);
+}
+
+#[tokio::test]
 async fn a_webhook_that_hangs_keeps_no_turn() {
     let eve = Accounts::new(SMALL_ACCOUNT).of("eve").expect("room");
     let hanging = || under_way(&eve, BYTES_MIN, wait_for(pending()));

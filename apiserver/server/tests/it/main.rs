@@ -13,6 +13,7 @@ mod custom;
 mod devices;
 mod elsewhere;
 mod eviction;
+mod excess;
 mod faults;
 mod forwarded;
 mod frames;
