@@ -5,6 +5,7 @@
 mod images;
 mod running;
 mod sandbox;
+mod turn;
 
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -38,6 +39,7 @@ use crate::volumes::{mounts, sub_paths};
 use crate::{log_folders, rotation, volumes};
 
 pub(crate) use running::PreStops;
+pub(crate) use turn::{Pulling, Turn};
 
 /// What actions are carried out with; shared by all.
 pub(crate) struct Hands {
@@ -89,8 +91,14 @@ fn uid(pod: &Pod) -> &str {
 
 impl Hands {
     /// Carries one action out. `observed` is what the decision was made from.
-    pub(crate) async fn perform(&self, pod: &Pod, observed: &ObservedPod, action: &Action) -> Outcome {
-        match self.attempt(pod, observed, action).await {
+    pub(crate) async fn perform(
+        &self,
+        pod: &Pod,
+        observed: &ObservedPod,
+        action: &Action,
+        turn: &mut Turn<'_>,
+    ) -> Outcome {
+        match self.attempt(pod, observed, action, turn).await {
             Ok(()) => Outcome::Done,
             Err(Failure { reason, message }) => {
                 tracing::debug!(pod = pod.metadata.name, ?action, reason, message, "an action failed");
@@ -109,15 +117,20 @@ impl Hands {
         pod: &'a Pod,
         observed: &'a ObservedPod,
         action: &'a Action,
+        turn: &'a mut Turn<'_>,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         match action {
-            Action::PrepareVolumes => self.prepare_volumes(pod, observed).boxed(),
+            Action::PrepareVolumes => self.prepare_volumes(pod, observed, turn).boxed(),
             Action::RunSandbox { attempt } => self.run_sandbox(pod, *attempt).boxed(),
-            Action::EnsureImage { container, image } => self.ensure_image(pod, observed, container, image).boxed(),
+            Action::EnsureImage { container, image } => {
+                self.ensure_image(pod, observed, container, image, turn).boxed()
+            }
             Action::CreateContainer { container, sandbox_id, attempt } => {
                 self.create_container(pod, observed, container, sandbox_id, *attempt).boxed()
             }
-            Action::StartContainer { container, id } => self.start_container(pod, observed, container, id).boxed(),
+            Action::StartContainer { container, id } => {
+                self.start_container(pod, observed, container, id, turn).boxed()
+            }
             Action::StopContainer { container, id, grace_seconds, why } => {
                 self.stop_container(pod, observed, container, id, *grace_seconds, why).boxed()
             }
@@ -178,7 +191,7 @@ impl Hands {
         status::pod_ips(on_host, &self.node.host.ips, ips)
     }
 
-    async fn prepare_volumes(&self, pod: &Pod, observed: &ObservedPod) -> Result<(), Failure> {
+    async fn prepare_volumes(&self, pod: &Pod, observed: &ObservedPod, turn: &mut Turn<'_>) -> Result<(), Failure> {
         self.claims.prepare(&self.client, pod).await.map_err(|message| {
             let text = format!("Failed to prepare dynamic resources: prepare dynamic resources: {message}");
             self.events.pod(pod, None, true, "FailedPrepareDynamicResources", &text);
@@ -186,8 +199,8 @@ impl Hands {
         })?;
         let pod_ips = self.pod_ips(pod, observed);
         let facts = self.facts(&pod_ips);
-        self.ensure_volumes_images(pod, observed.containers.iter().any(|one| one.state == ContainerState::Running))
-            .await?;
+        let has_begun = observed.containers.iter().any(|one| one.state == ContainerState::Running);
+        self.ensure_volumes_images(pod, has_begun, turn).await?;
         let errors = volumes::prepare(&self.mounter(), pod, &facts).await;
         let failures: Vec<_> = errors.iter().map(|error| failure("ContainerCreating", error)).collect();
         failures.iter().for_each(|one| self.events.pod(pod, None, true, "FailedMount", &one.message));

@@ -44,7 +44,7 @@ use crate::{pressure, volumes};
 
 /// Messages that wait for the owner; senders wait when it is full.
 pub(crate) const INBOX_MAX: usize = 1024;
-/// Actions that run at once, over all pods, beside probes and stops.
+/// Actions that run at once, over all pods, beside probes, stops, pulls and hooks.
 const ACTIONS_MAX: usize = 256;
 /// Seconds for containers to end if the node can wait a little, and if it can't. Source: kubelet `immediateEvictionGracePeriodSeconds`.
 const SOFT_GRACE_SECONDS: i64 = 30;
@@ -359,6 +359,10 @@ impl Owner {
         let room = self.pods.get(uid).filter(|entry| is_asked(&entry.pod)).map(|_| self.room(uid));
         let Some(entry) = self.pods.get_mut(uid) else { return };
         entry.victims.clear();
+        // Its sandbox and its object stay for as long as an action is in flight.
+        if entry.removed || entry.pod.metadata.deletion_timestamp.is_some() {
+            entry.shared.pulling.end();
+        }
         entry.machine.offer(room);
         let begun = Instant::now();
         let step = entry.machine.step(Timestamp::now(), &entry.pod, entry.removed, &entry.observed);

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use agent_core::machine::{find, used_volumes};
 
-use super::{Failure, Hands, failure, uid};
+use super::{Failure, Hands, Turn, failure, uid};
 use crate::cri::CriError;
 use crate::env;
 use crate::keyring::Key;
@@ -25,6 +25,8 @@ use crate::volumes::{is_left_to_runtime, is_there};
 const PULL_MAX: Duration = Duration::from_secs(1800);
 /// A pull is told to go on after this, and each time that it has taken twice as long. CRI doesn't say how far it is.
 const PULL_SLOW: Duration = Duration::from_secs(10);
+/// What the runtime is given to notice that nobody waits for a pull any more.
+const BROKEN_OFF_WITHIN: Duration = Duration::from_secs(2);
 /// After this nobody is warned of a missing pull secret.
 const SECRETS_WITHIN: Duration = Duration::from_secs(10);
 
@@ -42,11 +44,13 @@ impl Hands {
         observed: &ObservedPod,
         name: &str,
         image: &str,
+        turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
         let Some(container) = find(pod, name) else { return Ok(()) };
         // A container that is restarted needn't ask the API for the secret again.
         let has_had = observed.containers.iter().any(|one| one.image == image);
-        let ensured = self.ensure(pod, Some(name), (image, has_had), container.image_pull_policy.as_deref()).await;
+        let policy = container.image_pull_policy.as_deref();
+        let ensured = self.ensure(pod, Some(name), (image, has_had), policy, turn).await;
         ensured.inspect_err(|failure| {
             self.events.pod(pod, Some(name), true, "Failed", &format!("Error: {}", failure.reason))
         })
@@ -78,7 +82,12 @@ impl Hands {
     }
 
     /// Those that volumes of the pod are, unless they are mounted already.
-    pub(super) async fn ensure_volumes_images(&self, pod: &Pod, has_begun: bool) -> Result<(), Failure> {
+    pub(super) async fn ensure_volumes_images(
+        &self,
+        pod: &Pod,
+        has_begun: bool,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Failure> {
         for volume in pod.spec.iter().flat_map(used_volumes) {
             let Some(source) = &volume.image else { continue };
             let is_runtimes = self.node.mounts_images && is_left_to_runtime(pod, volume);
@@ -86,7 +95,7 @@ impl Hands {
             let is_done = if is_runtimes { has_begun } else { is_there(&self.node.data_dir, uid(pod), &volume.name) };
             if !is_done {
                 let image = source.reference.as_deref().unwrap_or_default();
-                self.ensure(pod, None, (image, false), source.pull_policy.as_deref()).await?;
+                self.ensure(pod, None, (image, false), source.pull_policy.as_deref(), turn).await?;
             }
         }
         Ok(())
@@ -99,6 +108,7 @@ impl Hands {
         container: Option<&str>,
         (image, has_had): (&str, bool),
         policy: Option<&str>,
+        turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
         let policy = policy.unwrap_or("IfNotPresent");
         let say = |is_bad: bool, reason: &str, what: &str| self.events.pod(pod, container, is_bad, reason, what);
@@ -109,7 +119,7 @@ impl Hands {
             return Err(Failure { reason: "InvalidImageName", message });
         }
         let present = self.image(image).await.map_err(|e| failure("ImageInspectError", &e))?;
-        if let Some(present) = present.filter(|_| policy != "Always")
+        if let Some(present) = present.as_ref().filter(|_| policy != "Always")
             && (has_had || self.may_use(pod, image, &present.id).await?)
         {
             let text = format!("Container image {image:?} already present on machine and can be accessed by the pod");
@@ -122,7 +132,8 @@ impl Hands {
             return Err(Failure { reason: "ErrImageNeverPull", message });
         }
         say(false, "Pulling", &format!("Pulling image {image:?}"));
-        let (begun, mut pulling, mut slow) = (Instant::now(), pin!(self.pull(pod, image)), PULL_SLOW);
+        let mut pulling = pin!(self.pull(pod, image, present.map(|it| it.id), turn));
+        let (begun, mut slow) = (Instant::now(), PULL_SLOW);
         let pulled = loop {
             match tokio::time::timeout_at(begun + slow, &mut pulling).await {
                 Ok(pulled) => break pulled,
@@ -189,13 +200,19 @@ impl Hands {
         self.keyring.note(change).await.map_err(|e| failure("ErrImagePull", &e))
     }
 
-    async fn pull(&self, pod: &Pod, name: &str) -> Result<(), Failure> {
+    /// `before`: the id of the image that has the name now.
+    async fn pull(&self, pod: &Pod, name: &str, before: Option<String>, turn: &mut Turn<'_>) -> Result<(), Failure> {
         let keys = self.keys(pod, name).await?;
         let is_private = keys.iter().any(|(_, shown)| shown.is_some());
         if is_private {
             self.note_pulls(|pulls| pulls.begin(name)).await?;
         }
-        let pulled = self.pull_by(keys, name).await;
+        let Some(pulled) = turn.pull(self.pull_by(keys, name)).await else {
+            if is_private {
+                self.note_broken_off(name, before).await?;
+            }
+            return Err(Failure { reason: "ErrImagePull", message: "the pod is being deleted".to_owned() });
+        };
         if let Ok(shown) = &pulled {
             // If that fails the pull stays unfinished, and its image nobody's.
             self.note_pulled(name, shown.clone()).await?;
@@ -204,6 +221,14 @@ impl Hands {
             self.note_pulls(|pulls| pulls.end(name)).await?;
         }
         pulled.map(drop)
+    }
+
+    /// The runtime may have been all but through, and an image of which nothing is noted would be everybody's.
+    async fn note_broken_off(&self, name: &str, before: Option<String>) -> Result<(), Failure> {
+        tokio::time::sleep(BROKEN_OFF_WITHIN).await;
+        let now = self.image(name).await.map_err(|e| failure("ErrImagePull", &e))?;
+        let left = now.map(|image| image.id).filter(|id| Some(id) != before.as_ref());
+        self.note_pulls(|pulls| pulls.break_off(name, left)).await
     }
 
     async fn note_pulled(&self, name: &str, shown: Option<[String; 2]>) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Lifecycle, LifecycleHandler, Pod};
 use lru::LruCache;
 
-use super::{Failure, Hands, failure, gone};
+use super::{Failure, Hands, Turn, failure, gone};
 use crate::cri::CriError;
 use crate::probes::{self, Miss, http};
 use crate::{log_folders, spec};
@@ -40,6 +40,7 @@ impl Hands {
         observed: &ObservedPod,
         name: &str,
         id: &str,
+        turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
         self.isolate(pod, observed).await?;
         let request = cri::StartContainerRequest { container_id: id.to_owned() };
@@ -56,6 +57,7 @@ impl Hands {
         }
         let hook = find(pod, name).and_then(|c| c.lifecycle.clone()).and_then(|l: Lifecycle| l.post_start);
         let Some(hook) = hook else { return Ok(()) };
+        turn.give_way();
         let Err(message) = self.hook(pod, observed, name, id, &hook, POST_START_MAX).await else { return Ok(()) };
         // What a hook says may be secret, and events are widely read.
         self.events.pod(pod, Some(name), true, "FailedPostStartHook", "PostStartHook failed");

@@ -7,12 +7,11 @@ use std::time::Instant;
 
 use agent_core::runtime::{Action, ObservedPod, Outcome};
 use futures::FutureExt as _;
-use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
 use super::Told;
-use crate::actions::Hands;
+use crate::actions::{Hands, Pulling, Turn};
 use crate::cri::Cri;
 
 /// Probes of one pod that run at once.
@@ -23,11 +22,12 @@ pub(super) struct Shared {
     /// What was seen of it last, and when that look began.
     last: Mutex<Option<(Instant, Arc<ObservedPod>)>>,
     probes: Semaphore,
+    pub(super) pulling: Pulling,
 }
 
 impl Default for Shared {
     fn default() -> Self {
-        Self { last: Mutex::default(), probes: Semaphore::new(PROBES_MAX) }
+        Self { last: Mutex::default(), probes: Semaphore::new(PROBES_MAX), pulling: Pulling::default() }
     }
 }
 
@@ -60,10 +60,9 @@ pub(super) async fn perform(
         Action::StopContainer { .. } | Action::PreStop { .. } => None,
         _ => Some(&*permits),
     };
-    // The semaphores are never closed.
-    let _permit = OptionFuture::from(permits.map(Semaphore::acquire)).await;
+    let mut turn = Turn::take(permits, &shared.pulling).await;
     let uid = pod.metadata.uid.clone().unwrap_or_default();
-    let mut outcome = despite_panics(pin!(hands.perform(&pod, &observed, &action))).await;
+    let mut outcome = despite_panics(pin!(hands.perform(&pod, &observed, &action, &mut turn))).await;
     let changes = !matches!(action, Action::Probe { .. } | Action::PrepareVolumes | Action::EnsureImage { .. });
     let seen = if changes { shared.look(&hands.cri, &uid).await } else { None };
     // Taken for done, it would be planned again at once, a thousand times a second.
