@@ -1,0 +1,75 @@
+//! Environments, made of pods and of what the API answers.
+
+use super::*;
+
+#[test]
+fn a_service_is_shown_as_docker_links_were() {
+    let service: Service = serde_json::from_value(serde_json::json!({
+        "metadata": {"name": "my-web"},
+        "spec": {"clusterIP": "10.96.0.7", "ports": [{"name": "http", "port": 80, "protocol": "TCP"}]},
+    }))
+    .expect("a service");
+    let text: Vec<String> = service_variables(&service).into_iter().map(|(k, v)| format!("{k}={v}")).collect();
+    assert_eq!(
+        text.join("\n"),
+        "MY_WEB_SERVICE_HOST=10.96.0.7\nMY_WEB_SERVICE_PORT=80\nMY_WEB_PORT=tcp://10.96.0.7:80\n\
+         MY_WEB_SERVICE_PORT_HTTP=80\nMY_WEB_PORT_80_TCP=tcp://10.96.0.7:80\nMY_WEB_PORT_80_TCP_PROTO=tcp\n\
+         MY_WEB_PORT_80_TCP_PORT=80\nMY_WEB_PORT_80_TCP_ADDR=10.96.0.7"
+    );
+}
+
+/// It connects, and never answers.
+#[tokio::test]
+async fn a_files_pod_starts_without_an_api_that_hangs() {
+    let hangs = |_: http::Request<kube::client::Body>| {
+        std::future::pending::<Result<http::Response<kube::client::Body>, std::io::Error>>()
+    };
+    let client = Client::new(tower::service_fn(hangs), "default");
+    let pod = serde_json::json!({"metadata": {"uid": "1", "annotations": {"kubernetes.io/config.source": "file"}}});
+    let pod: Pod = serde_json::from_value(pod).expect("a pod");
+    let container = Container { name: "c".to_owned(), ..Container::default() };
+    let facts = Facts { host_ips: &[], pod_ips: &[], allocatable: Amounts::default(), data_dir: Path::new("") };
+    let known = Environments::default();
+    assert_eq!(known.resolve(&client, &pod, &container, &facts).await.expect("variables"), BTreeMap::new());
+    let another = Pod::default();
+    assert!(matches!(known.resolve(&client, &another, &container, &facts).await, Err(EnvError::Silent)));
+}
+
+#[tokio::test]
+async fn variables_that_double_each_other_end_before_the_memory_does() {
+    let unasked = |_: http::Request<kube::client::Body>| async {
+        Err::<http::Response<kube::client::Body>, _>(std::io::Error::other("nothing is to be asked"))
+    };
+    let client = Client::new(tower::service_fn(unasked), "default");
+    let facts = Facts { host_ips: &[], pod_ips: &[], allocatable: Amounts::default(), data_dir: Path::new("") };
+    for (doublings, arguments, fits) in [(20, 1, true), (20, 10, false), (60, 0, false)] {
+        let values = ["x"].into_iter().chain(std::iter::repeat_n("$(V)$(V)", doublings));
+        let env: Vec<_> = values.map(|value| serde_json::json!({"name": "V", "value": value})).collect();
+        let container = serde_json::json!({"env": env, "args": vec!["$(V)"; arguments]});
+        let container = serde_json::from_value(container).expect("a container");
+        let resolved = resolve(&client, &Pod::default(), &container, &facts, Some(Variables::new())).await;
+        assert_eq!(resolved.is_ok(), fits, "{doublings} doublings, {arguments} arguments");
+    }
+}
+
+#[test]
+fn resource_fields_are_divided_and_rounded_up() {
+    let pod: Pod = serde_json::from_value(serde_json::json!({
+        "spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": "250m", "memory": "64Mi"}}}]},
+    }))
+    .expect("a pod");
+    let container = &pod.spec.as_ref().expect("a spec").containers[0];
+    let ask = |resource: &str, divisor: &str| {
+        let field = ResourceFieldSelector {
+            resource: resource.to_owned(),
+            divisor: Some(k8s_openapi::apimachinery::pkg::api::resource::Quantity(divisor.to_owned())),
+            container_name: None,
+        };
+        resource_field(&pod, container, &field, Amounts { milli_cpus: 2000, memory: 1 << 30, disk: 0 })
+            .expect("a value")
+    };
+    assert_eq!(ask("limits.cpu", "1"), "1");
+    assert_eq!(ask("limits.cpu", "1m"), "250");
+    assert_eq!(ask("limits.memory", "1Mi"), "64");
+    assert_eq!(ask("requests.memory", "0"), (64 << 20).to_string());
+}
