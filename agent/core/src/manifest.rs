@@ -104,9 +104,18 @@ pub fn resume(pod: &mut Pod, last: PodStatus) {
 /// A pod's annotations as its containers see them: with where it came from, and when.
 pub fn annotations(pod: &Pod) -> BTreeMap<String, String> {
     let mut all = pod.metadata.annotations.clone().unwrap_or_default();
-    all.entry(SOURCE.to_owned()).or_insert_with(|| "api".to_owned());
-    all.extend(pod.metadata.creation_timestamp.as_ref().map(|at| (SEEN.to_owned(), format!("{:.9}", at.0))));
+    all.extend([SOURCE, SEEN].into_iter().filter_map(|key| Some((key.to_owned(), annotation(pod, key)?))));
     all
+}
+
+/// One of [`annotations`], without a copy of the others: a pod may ask for each of thousands.
+pub fn annotation(pod: &Pod, key: &str) -> Option<String> {
+    let own = || pod.metadata.annotations.as_ref()?.get(key).cloned();
+    match key {
+        SOURCE => own().or_else(|| Some("api".to_owned())),
+        SEEN => pod.metadata.creation_timestamp.as_ref().map(|at| format!("{:.9}", at.0)).or_else(own),
+        _ => own(),
+    }
 }
 
 /// Whether a pod is a file's.

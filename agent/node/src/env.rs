@@ -282,21 +282,20 @@ pub(crate) fn pod_field(pod: &Pod, field: &ObjectFieldSelector, facts: &Facts<'_
     let meta = &pod.metadata;
     let spec = pod.spec.as_ref();
     let text = |value: Option<&String>| value.cloned().unwrap_or_default();
-    let (path, annotations) = (field.field_path.as_str(), agent_core::manifest::annotations(pod));
+    let path = field.field_path.as_str();
     if let Some((map, key)) = path.strip_suffix("']").and_then(|p| p.split_once("['")) {
-        let map = match map {
-            "metadata.labels" => meta.labels.as_ref(),
-            "metadata.annotations" => Some(&annotations),
-            _ => return Err(EnvError::Wrong(format!("fieldPath {path:?} is not supported"))),
+        return match map {
+            "metadata.labels" => Ok(text(meta.labels.as_ref().and_then(|labels| labels.get(key)))),
+            "metadata.annotations" => Ok(agent_core::manifest::annotation(pod, key).unwrap_or_default()),
+            _ => Err(EnvError::Wrong(format!("fieldPath {path:?} is not supported"))),
         };
-        return Ok(text(map.and_then(|m| m.get(key))));
     }
     Ok(match path {
         "metadata.name" => text(meta.name.as_ref()),
         "metadata.namespace" => text(meta.namespace.as_ref()),
         "metadata.uid" => text(meta.uid.as_ref()),
         "metadata.labels" => lines(meta.labels.as_ref()),
-        "metadata.annotations" => lines(Some(&annotations)),
+        "metadata.annotations" => lines(Some(&agent_core::manifest::annotations(pod))),
         "spec.nodeName" => text(spec.and_then(|s| s.node_name.as_ref())),
         "spec.serviceAccountName" => text(spec.and_then(|s| s.service_account_name.as_ref())),
         "status.hostIP" => text(facts.host_ips.first()),

@@ -73,3 +73,42 @@ fn resource_fields_are_divided_and_rounded_up() {
     assert_eq!(ask("limits.memory", "1Mi"), "64");
     assert_eq!(ask("requests.memory", "0"), (64 << 20).to_string());
 }
+
+fn field(pod: &Pod, path: &str) -> String {
+    let facts = Facts { host_ips: &[], pod_ips: &[], allocatable: Amounts::default(), data_dir: Path::new("") };
+    pod_field(pod, &ObjectFieldSelector { field_path: path.to_owned(), api_version: None }, &facts).expect("a field")
+}
+
+#[test]
+fn an_annotation_is_the_same_alone_and_among_all() {
+    let pod = serde_json::json!({"metadata": {"creationTimestamp": "2020-01-02T03:04:05Z", "annotations": {"a": "1"}}});
+    let pod: Pod = serde_json::from_value(pod).expect("a pod");
+    let alone = |key: &str| format!("{key}={:?}", field(&pod, &format!("metadata.annotations['{key}']")));
+    let all = ["a", "kubernetes.io/config.seen", "kubernetes.io/config.source"].map(alone).join("\n");
+    assert_eq!(all, field(&pod, "metadata.annotations"));
+    assert_eq!(
+        all,
+        "a=\"1\"\nkubernetes.io/config.seen=\"2020-01-02T03:04:05.000000000Z\"\nkubernetes.io/config.source=\"api\""
+    );
+    assert_eq!(field(&pod, "metadata.annotations['b']"), "");
+}
+
+/// Copies can't be counted, so they are the measure of time, on whatever machine.
+#[test]
+fn a_field_costs_no_copy_of_all_annotations() {
+    let mut pod = Pod::default();
+    pod.metadata.annotations = Some((0..25_000).map(|n| (n.to_string(), String::new())).collect());
+    let least = |work: &dyn Fn()| {
+        let once = |_| {
+            let begun = Instant::now();
+            work();
+            begun.elapsed()
+        };
+        (0..10).map(once).min().expect("ten times")
+    };
+    let copy = least(&|| drop(std::hint::black_box(pod.clone())));
+    for path in ["metadata.name", "metadata.labels['a']", "metadata.annotations['7']"] {
+        let took = least(&|| drop(field(&pod, path)));
+        assert!(took * 10 < copy, "{path} took {took:?}, a copy {copy:?}");
+    }
+}
