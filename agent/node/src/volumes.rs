@@ -16,6 +16,7 @@ mod iscsi;
 pub(crate) mod mounts;
 mod nfs;
 mod programs;
+mod room;
 pub(crate) mod sub_paths;
 pub(crate) mod usage;
 
@@ -40,6 +41,7 @@ pub(crate) use files::request_token;
 pub(crate) use images::{is_left_to_runtime, is_there};
 
 use self::mounts::{is_mount_point, remove_mount_point, remove_tree};
+use self::room::Held;
 use crate::env::{EnvError, Facts};
 use crate::events::as_go_says;
 use crate::notes::{read_note, write_note};
@@ -125,14 +127,20 @@ pub(crate) fn is_read_only(volume: &Volume) -> bool {
 
 /// Makes the pod's volumes, or brings them up to date; returns what failed. That keeps no other from it: a token would expire.
 pub(crate) async fn prepare(mounter: &Mounter<'_>, pod: &Pod, facts: &Facts<'_>) -> Vec<VolumeError> {
-    let mut failures = Vec::new();
+    let (mut failures, mut held) = (Vec::new(), Held::measure(mounter.data_dir, pod));
     for volume in pod.spec.iter().flat_map(used_volumes) {
-        failures.extend(prepare_one(mounter, pod, volume, facts).await.err());
+        failures.extend(prepare_one(mounter, pod, volume, facts, &mut held).await.err());
     }
     failures
 }
 
-async fn prepare_one(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, facts: &Facts<'_>) -> Result<(), VolumeError> {
+async fn prepare_one(
+    mounter: &Mounter<'_>,
+    pod: &Pod,
+    volume: &Volume,
+    facts: &Facts<'_>,
+    held: &mut Held,
+) -> Result<(), VolumeError> {
     let wrong = |what| VolumeError::Wrong { volume: volume.name.clone(), what };
     if let Some(host) = &volume.host_path {
         return check_host_path(&volume.name, host);
@@ -158,9 +166,13 @@ async fn prepare_one(mounter: &Mounter<'_>, pod: &Pod, volume: &Volume, facts: &
         return Ok(());
     }
     let wanted = files::wanted(mounter.client, pod, volume, facts, &dir).await;
-    let wanted = wanted.map_err(|source| VolumeError::Object { volume: volume.name.clone(), source })?;
+    let refuse = |source| VolumeError::Object { volume: volume.name.clone(), source };
+    let wanted = wanted.map_err(refuse)?;
+    held.admit(&volume.name, files::bytes(&wanted)).map_err(refuse)?;
+    let written = files::publish(&dir, &wanted, group);
+    held.update(&volume.name, &dir);
     let (volume, what) = (volume.name.clone(), format!("writing {}", dir.display()));
-    files::publish(&dir, &wanted, group).map_err(|source| VolumeError::Io { volume, what, source })
+    written.map_err(|source| VolumeError::Io { volume, what, source })
 }
 
 /// Makes the folder of a volume that is the pod's alone. What may be secret never touches the node's disk.

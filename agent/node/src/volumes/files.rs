@@ -18,6 +18,7 @@ use kube::api::{ListParams, PostParams};
 use kube::core::Selector;
 use kube::{Api, Client};
 
+use super::room;
 use crate::env::{self, EnvError, Facts};
 use crate::named;
 
@@ -29,9 +30,6 @@ const TOKEN_USED: (i64, i64) = (4, 5);
 const TOKEN_SECONDS_MAX: i64 = 24 * 3600;
 /// Sources of a projected volume that the API is asked for side by side; every pod's own has three.
 const SOURCES_AT_ONCE: usize = 4;
-/// Of one volume, with a block for each part of a path. An object has 1 MiB at most, but a pod may name its keys any number of times.
-const VOLUME_BYTES_MAX: usize = 64 << 20;
-const BLOCK_BYTES: usize = 4 << 10;
 const DATA: &str = "..data";
 const DATA_NEXT: &str = "..data_tmp";
 
@@ -47,7 +45,7 @@ pub(super) struct File {
 /// Files by path below the volume.
 pub(super) type Files = BTreeMap<PathBuf, File>;
 
-/// Files that are being gathered, up to [`VOLUME_BYTES_MAX`].
+/// Files that are being gathered, up to what a whole pod may have.
 #[derive(Default)]
 struct Gathered {
     files: Files,
@@ -56,13 +54,20 @@ struct Gathered {
 
 impl Gathered {
     fn add(&mut self, path: PathBuf, file: File) -> Result<(), EnvError> {
-        self.bytes += BLOCK_BYTES * path.components().count() + file.bytes.len();
-        if self.bytes > VOLUME_BYTES_MAX {
-            return Err(EnvError::Wrong(format!("the volume's files take more than {} MiB", VOLUME_BYTES_MAX >> 20)));
-        }
+        self.bytes += cost(&path, &file);
+        room::check(self.bytes)?;
         self.files.insert(path, file);
         Ok(())
     }
+}
+
+/// What files count towards their pod's bound.
+pub(super) fn bytes(files: &Files) -> usize {
+    files.iter().map(|(path, file)| cost(path, file)).sum()
+}
+
+fn cost(path: &Path, file: &File) -> usize {
+    room::cost(path.components().count(), file.bytes.len())
 }
 
 /// What the volume is to hold. `dir` is where it is, if it was made before.
