@@ -109,7 +109,7 @@ impl Environments {
         let asked = tokio::time::timeout(ANSWER_WITHIN, resolve(client, pod, container, facts, known)).await;
         match asked.unwrap_or(Err(EnvError::Silent)) {
             Ok(env) => {
-                if env.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= KEPT_BYTES_MAX {
+                if bytes(&env) <= KEPT_BYTES_MAX {
                     self.last.lock().put(key, env.clone());
                 }
                 Ok(env)
@@ -118,6 +118,10 @@ impl Environments {
             Err(error) => Err(error),
         }
     }
+}
+
+fn bytes(variables: &Variables) -> usize {
+    variables.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
 /// `known`: the variables of services, if they were asked for before.
@@ -138,6 +142,7 @@ async fn resolve(
         None => services(client, pod).await?,
     };
     let (mut env, mut taken) = (Variables::new(), Taken::default());
+    taken.add(bytes(&services)).map_err(EnvError::Wrong)?;
     for source in container.env_from.iter().flatten() {
         let mut found = Variables::new();
         if let Some(reference) = &source.config_map_ref {
@@ -355,7 +360,15 @@ async fn services(client: &Client, pod: &Pod) -> Result<Variables, EnvError> {
     let linked =
         async { if links { own.list(&Default::default()).await.map(|all| all.items) } else { Ok(Vec::new()) } };
     let (api, linked) = tokio::try_join!(default.get_opt("kubernetes"), linked)?;
-    Ok(api.iter().chain(&linked).flat_map(service_variables).collect())
+    let (mut found, mut taken) = (Variables::new(), Taken::default());
+    let too_many =
+        |why| EnvError::Wrong(format!("{why} by links to services; `enableServiceLinks: false` leaves them out"));
+    // Counted as they come: each port makes five, with its service's name in each.
+    for (name, value) in api.iter().chain(&linked).flat_map(service_variables) {
+        taken.add(name.len() + value.len()).map_err(too_many)?;
+        found.insert(name, value);
+    }
+    Ok(found)
 }
 
 fn service_variables(service: &Service) -> Vec<(String, String)> {

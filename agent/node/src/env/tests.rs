@@ -112,3 +112,35 @@ fn a_field_costs_no_copy_of_all_annotations() {
         assert!(took * 10 < copy, "{path} took {took:?}, a copy {copy:?}");
     }
 }
+
+/// An API whose namespaces have one service, with a long name and so many ports.
+fn api_with_ports(count: usize) -> Client {
+    let answer = move |request: http::Request<kube::client::Body>| async move {
+        let ports: Vec<_> = (1..=count).map(|port| serde_json::json!({"port": port})).collect();
+        let spec = serde_json::json!({"clusterIP": "10.96.0.7", "ports": ports});
+        let list = serde_json::json!({"metadata": {}, "items": [{"metadata": {"name": "s".repeat(60)}, "spec": spec}]});
+        let text = if request.uri().path().ends_with("/services") { list.to_string() } else { "{}".to_owned() };
+        Ok::<_, std::io::Error>(http::Response::new(kube::client::Body::from(text.into_bytes())))
+    };
+    Client::new(tower::service_fn(answer), "default")
+}
+
+#[tokio::test]
+async fn links_to_services_end_at_the_bound_of_all_variables() {
+    let mut pod = Pod::default();
+    pod.metadata.namespace = Some("default".to_owned());
+    let count = async |ports| services(&api_with_ports(ports), &pod).await.map(|all| all.len());
+    assert_eq!(count(1000).await.expect("variables"), 4003);
+    assert!(count(20_000).await.expect_err("too many").to_string().contains("enableServiceLinks"));
+}
+
+#[tokio::test]
+async fn links_to_services_count_with_a_containers_own_variables() {
+    let facts = Facts { host_ips: &[], pod_ips: &[], allocatable: Amounts::default(), data_dir: Path::new("") };
+    let container = Container { args: Some(vec!["x".repeat(3 << 20)]), ..Container::default() };
+    for (mebibytes, fits) in [(2, true), (4, false)] {
+        let links = Variables::from([("S_PORT".to_owned(), "x".repeat(mebibytes << 20))]);
+        let resolved = resolve(&api_with_ports(0), &Pod::default(), &container, &facts, Some(links)).await;
+        assert_eq!(resolved.is_ok(), fits, "{mebibytes} MiB of links");
+    }
+}
