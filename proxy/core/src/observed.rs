@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::node::{Cidr, DNS_SERVICE, Family, Node};
 
-/// Ports of a Service, each counted for every external address. All other Services wait for them: 250,000 took 11 s.
+/// Ports of a Service, each counted for every external or balancer's address. All other Services wait for them: 250,000 took 11 s.
 const EXTERNAL_FRONTS_MAX: usize = 16_384;
 /// Names of namespaces and services are at most this long: bytes of a DNS label.
 const NAME_BYTES_MAX: usize = 63;
@@ -166,7 +166,8 @@ pub(crate) fn ports(service: &Service, family: Family) -> Result<Vec<Port>, Reas
     let health = health.map(|port| number_of(port, "healthCheckNodePort")).transpose()?;
     let has_no_selector = spec.selector.as_ref().is_none_or(BTreeMap::is_empty);
     let has_node_ports = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"));
-    if spec.ports.as_ref().map_or(0, Vec::len) * spec.external_ips.as_ref().map_or(0, Vec::len) > EXTERNAL_FRONTS_MAX {
+    let outer = spec.external_ips.as_ref().map_or(0, Vec::len) + balancers.len();
+    if spec.ports.as_ref().map_or(0, Vec::len) * outer > EXTERNAL_FRONTS_MAX {
         return Err(Reason::Value(format!("its ports at its external addresses are more than {EXTERNAL_FRONTS_MAX}")));
     }
     let (mut ports, mut numbers) = (Vec::new(), BTreeSet::new());

@@ -396,6 +396,19 @@ fn a_service_with_too_many_external_addresses_for_its_ports_is_not_served() {
     assert_eq!((built.ruleset.elements.len(), built.skipped.len()), (0, 1));
 }
 
+#[test]
+fn the_addresses_of_balancers_count_as_external() {
+    let served = |ports: u16| {
+        let ports: Json = (1..=ports).map(|port| json!({"port": port})).collect();
+        let mut web = service(json!({"type": "LoadBalancer", "ports": ports, "externalIPs": ["198.51.100.1"]}));
+        let addresses: Json = (1..128).map(|number| json!({"ip": format!("192.0.2.{number}")})).collect();
+        web.status = from_value(json!({"loadBalancer": {"ingress": addresses}})).ok();
+        let built = build(&node(false), &[web], []);
+        (built.ruleset.elements.len(), built.skipped.len())
+    };
+    assert_eq!([128, 129].map(served), [(1 + 128 * 128, 0), (0, 1)]);
+}
+
 /// Endpoints that would reach the node itself, or everybody.
 #[test]
 fn endpoints_with_special_addresses_are_left_out() {
