@@ -14,7 +14,7 @@ use crate::table::kind;
 
 /// Exceptions that are conditions of their own; more are one set. The kernel takes a rule of 62 such at most.
 const EXCEPTIONS_MAX: usize = 16;
-/// Pairs of a peer and a port that get a rule each; with more, the ports are a chain of their own.
+/// Pairs of a peer and a port that get a rule each; with more, the peers are a chain, and the ports another.
 const PAIRS_MAX: usize = 64;
 /// What it costs to sort an address in among others, and to write it down.
 const LOOKS_TO_SPELL: usize = 2;
@@ -74,7 +74,7 @@ impl Side {
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     pub(super) rules: Vec<String>,
-    /// Chains that they jump to, with their rules.
+    /// Chains that they lead to, with their rules; each stands before those that name it.
     pub(super) chains: Vec<(String, Vec<String>)>,
 }
 
@@ -110,18 +110,25 @@ impl Writer<'_> {
             let name = format!("{chain}/{index}");
             let whom = self.whom(side, &name, peers.unwrap_or_default())?;
             let ports = self.ports(side, &name, ports.unwrap_or_default(), selected)?;
-            let mut then: Vec<String> = ports.iter().map(|port| format!("{port}accept")).collect();
-            if whom.len() * then.len() > PAIRS_MAX {
-                self.budget.rules(then.len())?;
-                let jump = vec![format!("jump {name}")];
-                rules.chains.push((name, std::mem::replace(&mut then, jump)));
+            let then: Vec<String> = ports.iter().map(|port| format!("{port}accept")).collect();
+            if whom.len() * then.len() <= PAIRS_MAX {
+                rules.rules.extend(self.pairs(&whom, &then)?);
+                continue;
             }
-            for rule in whom.iter().flat_map(|whom| then.iter().map(move |then| format!("{whom}{then}"))) {
-                self.budget.rule(&rule)?;
-                rules.rules.push(rule);
-            }
+            self.budget.rules(1 + then.len())?;
+            // By `goto` a packet for none of the ports returns behind the `jump`, not to the next peer that it is of.
+            let peers = self.pairs(&whom, &[format!("goto {name}")])?;
+            let of_peers = format!("{name}/peers");
+            rules.rules.push(format!("jump {of_peers}"));
+            rules.chains.extend([(name, then), (of_peers, peers)]);
         }
         Ok(rules)
+    }
+
+    /// A rule for each condition with each ending, paid for.
+    fn pairs(&mut self, whom: &[String], then: &[String]) -> Result<Vec<String>, Spent> {
+        let rules = whom.iter().flat_map(|whom| then.iter().map(move |then| format!("{whom}{then}")));
+        rules.map(|rule| self.budget.rule(&rule).map(|()| rule)).collect()
     }
 
     /// Conditions on the other's address, one of which must hold; without peers there is none.

@@ -172,7 +172,29 @@ fn many_peers_and_many_ports_are_added_not_multiplied() {
     let peers: Value = (0..100).map(|number| json!({"ipBlock": {"cidr": format!("192.0.2.{number}/32")}})).collect();
     let ports: Value = (1..=100).map(|port| json!({"port": port})).collect();
     let text = text(&[policy(json!({"podSelector": {}, "ingress": [{"from": peers, "ports": ports}]}))], &pods());
-    assert_eq!(text.lines().filter(|line| line.starts_with("add rule ingress/default/p/0")).count(), 200);
+    assert_eq!(text.lines().filter(|line| line.starts_with("add rule ingress/default/p/0")).count(), 201);
+}
+
+/// How many rules a packet meets from a chain on, if it is of every peer and for no port.
+fn walk(text: &str, chain: &str) -> usize {
+    let (start, mut met) = (format!("add rule {chain} "), 0);
+    for rule in text.lines().filter_map(|line| line.strip_prefix(&start)) {
+        met += 1;
+        if let Some((_, next)) = rule.split_once("goto ") {
+            return met + walk(text, next);
+        }
+        met += rule.split_once("jump ").map_or(0, |(_, next)| walk(text, next));
+    }
+    met
+}
+
+/// P5.
+#[test]
+fn a_packet_meets_the_ports_once_however_many_peers_it_is_of() {
+    let peers = vec![json!({"ipBlock": {"cidr": "128.0.0.0/1"}}); 100];
+    let ports: Value = (1..=100).map(|port| json!({"port": port})).collect();
+    let text = text(&[policy(json!({"podSelector": {}, "ingress": [{"from": peers, "ports": ports}]}))], &pods());
+    assert_eq!(walk(&text, "ingress/default/p/0"), 1 + 1 + 100);
 }
 
 #[test]

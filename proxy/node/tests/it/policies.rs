@@ -142,6 +142,21 @@ fn a_policy_with_hundreds_of_exceptions_and_ports_means_the_same() {
     proxy.stop();
 }
 
+#[test]
+fn a_peer_that_calls_none_of_many_ports_is_judged_by_the_next_rule() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    let proxy = start(&network, &api);
+    let only = |index: usize| json!({"ipBlock": {"cidr": format!("{}/32", pod_address(index))}});
+    let ports: Vec<Value> = (8000..8200).map(|port| json!({"port": port})).collect();
+    let rules =
+        json!([{"from": [only(0), only(0)], "ports": ports}, {"from": [only(0)], "ports": [{"protocol": "UDP"}]}]);
+    policy(&api, "in", json!({"podSelector": {"matchLabels": {"app": "web"}}, "ingress": rules}));
+    eventually("a denial", || network.call("pod3", pod(1)) == Answer::Lost);
+    assert_eq!(network.call("pod1", pod(1)), from(1, pod_address(0)));
+    assert_eq!(network.call_udp("pod1", pod(1)), from(1, pod_address(0)));
+    proxy.stop();
+}
+
 /// Who is connected when a policy comes stays so.
 #[test]
 fn connections_outlive_a_denial() {
