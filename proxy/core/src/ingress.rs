@@ -19,13 +19,15 @@ use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend,
 
 use crate::node::Family;
 use crate::observed::{self, Protocol};
-use crate::ruleset::{WAYS_MAX, listed, usable};
+use crate::ruleset::{listed, usable};
 
 #[cfg(test)]
 mod tests;
 
 /// What classes name if their Ingresses are for this controller.
 pub const CONTROLLER: &str = "keelson.io/ingress";
+/// Endpoints of a namespace's Ingresses, each counted for every host and path that leads to it.
+const WAYS_MAX: usize = 1 << 20;
 
 /// Namespace and name.
 pub type Place = (String, String);

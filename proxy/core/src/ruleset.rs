@@ -25,8 +25,9 @@ pub(crate) mod tests;
 /// Source ranges of one Service, each counted for every address and port that it is allowed at. The kernel's time for a set of
 /// ranges grows with the square of their number, and all other Services wait for it: 20,000 took 11 s.
 const RANGES_MAX: usize = 2048;
-/// Endpoints of one Service, or of a namespace's Ingresses, each counted for every way that leads to it. Each is an element, on every node.
-pub(crate) const WAYS_MAX: usize = 1 << 20;
+/// Endpoints of one Service, each counted for every element that leads to it: four million took 739 MB and 20 s. There is room
+/// for 5,000 endpoints with affinity at eight ports of a load balancer.
+const WAYS_MAX: usize = 1 << 18;
 
 /// What the table of one family holds beside its fixed parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -173,11 +174,22 @@ pub(crate) fn listed(slices: Option<&Vec<&EndpointSlice>>) -> usize {
     slices.into_iter().flatten().map(|slice| slice.endpoints.as_ref().map_or(0, Vec::len)).sum()
 }
 
+/// How many of them the fullest node has. Not this node: all nodes are to serve a Service, or none.
+fn most_on_a_node(slices: Option<&Vec<&EndpointSlice>>) -> usize {
+    let endpoints = slices.into_iter().flatten().flat_map(|slice| slice.endpoints.iter().flatten());
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for node in endpoints.filter_map(|endpoint| endpoint.node_name.as_deref()) {
+        *counts.entry(node).or_default() += 1;
+    }
+    counts.into_values().max().unwrap_or(0)
+}
+
 /// The ports of one Service, unless they would take too many elements.
 fn bounded(ports: Vec<Port>, slices: &BTreeMap<ServiceName, Vec<&EndpointSlice>>) -> Result<Vec<Port>, Reason> {
-    let fronts = |port: &Port| 1 + usize::from(port.node_port.is_some()) + port.external.len() + port.balancers.len();
-    let endpoints = listed(ports.first().and_then(|port| slices.get(&port.service)));
-    if ports.iter().map(fronts).sum::<usize>().saturating_mul(endpoints) > WAYS_MAX {
+    let Some(first) = ports.first() else { return Ok(ports) };
+    let slices = slices.get(&first.service);
+    let (all, local) = (listed(slices), if first.external_local { most_on_a_node(slices) } else { 0 });
+    if ports.iter().map(|port| port.ways(all, local)).fold(0, usize::saturating_add) > WAYS_MAX {
         return Err(Reason::Value(format!("its endpoints at its addresses and ports are more than {WAYS_MAX}")));
     }
     Ok(ports)
@@ -186,6 +198,14 @@ fn bounded(ports: Vec<Port>, slices: &BTreeMap<ServiceName, Vec<&EndpointSlice>>
 impl Port {
     fn front(&self, address: IpAddr) -> Front {
         Front { address: Some(address), protocol: self.protocol, port: self.port }
+    }
+
+    /// How many elements lead to `all` its endpoints, and to the `local` ones that strangers are kept to.
+    fn ways(&self, all: usize, local: usize) -> usize {
+        let outer = usize::from(self.node_port.is_some()) + self.external.len() + self.balancers.len();
+        // With affinity a number leads to a tag, and that to the endpoint.
+        let each = if self.affinity.is_some() { 2 } else { 1 };
+        each * (all + outer * (all + local))
     }
 }
 

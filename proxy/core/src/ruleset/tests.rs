@@ -148,9 +148,42 @@ fn a_service_with_many_addresses_and_many_endpoints_is_left_out() {
         json!({"externalIPs": addresses}),
         &endpoints,
         expect![[r#"
-            skipped default/web: its endpoints at its addresses and ports are more than 1048576
+            skipped default/web: its endpoints at its addresses and ports are more than 262144
         "#]],
     );
+}
+
+/// A slice of so many endpoints, spread over so many nodes of which this is one.
+fn crowd(endpoints: u16, nodes: u16) -> EndpointSlice {
+    let endpoint = |number: u16| {
+        let node = if number.is_multiple_of(nodes) { "here".to_owned() } else { format!("n{}", number % nodes) };
+        json!({"addresses": [format!("10.244.{}.{}", number / 256, number % 256)], "nodeName": node})
+    };
+    EndpointSlice { endpoints: from_value((0..endpoints).map(endpoint).collect()).expect("endpoints"), ..slice("") }
+}
+
+#[test]
+fn affinity_and_the_policy_local_count_for_the_elements_that_they_add() {
+    let addresses: Json = (1..=100).map(|number| format!("192.0.2.{number}")).collect();
+    let web =
+        service(json!({"externalIPs": addresses, "sessionAffinity": "ClientIP", "externalTrafficPolicy": "Local"}));
+    let built = build(&node(false), &[web], &[crowd(1000, 1)]);
+    assert_eq!((built.ruleset.elements.len(), built.skipped.len()), (0, 1));
+}
+
+#[test]
+fn a_large_service_that_asks_for_all_there_is_is_served() {
+    for (ports, endpoints) in [(8, 5000), (400, 100)] {
+        let of_service = |n: u16| json!({"name": format!("p{n}"), "port": n, "nodePort": 30_000 + n});
+        let mut web = service(json!({"type": "LoadBalancer", "ports": Json::from_iter((1..=ports).map(of_service)),
+            "sessionAffinity": "ClientIP", "externalTrafficPolicy": "Local"}));
+        web.status = from_value(json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.8"}]}})).ok();
+        let mut slice = crowd(endpoints, 50);
+        slice.ports = from_value((1..=ports).map(|n| json!({"name": format!("p{n}"), "port": n})).collect()).ok();
+        let built = build(&node(false), &[web], &[slice]);
+        assert_eq!(built.skipped, BTreeSet::new());
+        assert!(built.ruleset.elements.len() > 240_000);
+    }
 }
 
 #[test]
