@@ -141,8 +141,8 @@ fn number_of(value: i32, what: &str) -> Result<u16, Reason> {
 }
 
 /// The ports of a Service at its address of one family; none if it has no such address, or isn't for this proxy: headless, by an
-/// external name, or for another proxy.
-pub(crate) fn ports(service: &Service, family: Family) -> Result<Vec<Port>, Reason> {
+/// external name, or for another proxy. Of its balancers' addresses they have those that are `wanted`.
+pub(crate) fn ports(service: &Service, family: Family, wanted: impl Fn(&IpAddr) -> bool) -> Result<Vec<Port>, Reason> {
     let Some(spec) = &service.spec else { return Ok(Vec::new()) };
     let labels = service.metadata.labels.as_ref();
     let for_another = labels.is_some_and(|l| l.contains_key("service.kubernetes.io/service-proxy-name"));
@@ -159,7 +159,8 @@ pub(crate) fn ports(service: &Service, family: Family) -> Result<Vec<Port>, Reas
     let Some(address) = addresses_of(family, addresses).next() else { return Ok(Vec::new()) };
     let affinity = affinity(spec)?;
     let is_balanced = spec.type_.as_deref() == Some("LoadBalancer");
-    let balancers = if is_balanced { balancers(service, family) } else { Vec::new() };
+    let balancers: Vec<IpAddr> =
+        balancers(service, family).into_iter().filter(|one| is_balanced && wanted(one)).collect();
     let ranges: Arc<[Cidr]> = if is_balanced { ranges(&service.metadata, spec, family).into() } else { Arc::default() };
     let external_local = spec.external_traffic_policy.as_deref() == Some("Local");
     let health = spec.health_check_node_port.filter(|port| is_balanced && external_local && *port != 0);

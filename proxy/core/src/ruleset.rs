@@ -134,12 +134,16 @@ pub fn build<'a>(
     let mut ports: Vec<Port> = Vec::new();
     let mut skipped = BTreeSet::new();
     for service in services {
-        match observed::ports(service, node.family()).and_then(|found| bounded(found, &by_service)) {
+        let at =
+            |wanted: &dyn Fn(&IpAddr) -> bool| bounded(observed::ports(service, node.family(), wanted)?, &by_service);
+        match at(&|_| true) {
             Ok(found) => ports.extend(found),
             Err(reason) => {
                 let metadata = &service.metadata;
                 let name = (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default());
                 skipped.insert((name, reason));
+                // Without a cloud each node's address is a balancer's, and packets for the others find their own nodes.
+                ports.extend(at(&|address| node.addresses.contains(address)).unwrap_or_default());
             }
         }
     }

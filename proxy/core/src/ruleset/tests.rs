@@ -439,7 +439,20 @@ fn the_addresses_of_balancers_count_as_external() {
         let built = build(&node(false), &[web], []);
         (built.ruleset.elements.len(), built.skipped.len())
     };
-    assert_eq!([128, 129].map(served), [(1 + 128 * 128, 0), (0, 1)]);
+    assert_eq!([128, 129].map(served), [(1 + 128 * 128, 0), (1 + 129, 1)]);
+}
+
+#[test]
+fn of_too_many_addresses_of_balancers_a_node_serves_its_own() {
+    let balanced = |nodes: u16| {
+        let mut web = service(json!({"type": "LoadBalancer"}));
+        let addresses: Json = (1..=nodes).map(|n| json!({"ip": format!("192.168.{}.{}", n / 256, n % 256)})).collect();
+        web.status = from_value(json!({"loadBalancer": {"ingress": addresses}})).ok();
+        build(&node(false), &[web], &[crowd(1000, 1000)])
+    };
+    let (many, own) = (balanced(1000), balanced(1));
+    assert_eq!((many.ruleset.elements.len(), many.skipped.len()), (own.ruleset.elements.len(), 1));
+    assert_eq!(many.ruleset, own.ruleset);
 }
 
 /// Endpoints that would reach the node itself, or everybody.
