@@ -3,6 +3,7 @@
 //! Needs root, `nft` and `ip`.
 
 mod api;
+mod costs;
 mod dual;
 mod ingress;
 mod kernel;

@@ -9,6 +9,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 /// Pairs of a port and a host that a headless Service publishes. All are made anew when a slice changes, while no name is answered.
 const SERVERS_MAX: usize = 100_000;
+/// Addresses that it publishes, for the same reason.
+const ADDRESSES_MAX: usize = 100_000;
 
 /// A port's label and its protocol's: `_http`, `_tcp`; `None` if it has no name.
 type PortLabels = Option<(String, String)>;
@@ -118,11 +120,16 @@ impl Published {
                 }
             }
             Some(ServiceFacts::Headless) => {
-                let mut servers = 0;
+                let (mut addresses, mut servers) = (0, 0);
                 for slice in slices {
+                    addresses += slice.endpoints.iter().map(|(_, of)| of.len()).sum::<usize>();
+                    if addresses > ADDRESSES_MAX {
+                        break;
+                    }
                     servers += slice.ports.len() * slice.endpoints.len();
                     published.add(slice, if servers <= SERVERS_MAX { &slice.ports } else { &[] });
                 }
+                published.put_in_order();
             }
         }
         published
@@ -130,18 +137,19 @@ impl Published {
 
     fn add(&mut self, slice: &SliceFacts, ports: &[(PortLabels, u16)]) {
         for (host, addresses) in &slice.endpoints {
-            let of_host = self.hosts.entry(host.clone()).or_default();
-            for address in addresses {
-                // Slices may repeat an endpoint while it moves between them.
-                for list in [&mut *of_host, &mut self.addresses] {
-                    if let Err(place) = list.binary_search(address) {
-                        list.insert(place, *address);
-                    }
-                }
-            }
+            self.hosts.entry(host.clone()).or_default().extend(addresses);
+            self.addresses.extend(addresses);
             for (labels, number) in ports {
                 self.ports.entry(labels.clone()).or_default().insert((*number, Some(host.clone())));
             }
+        }
+    }
+
+    /// Sorts addresses, and keeps each once: slices may repeat an endpoint while it moves between them.
+    fn put_in_order(&mut self) {
+        for list in self.hosts.values_mut().chain([&mut self.addresses]) {
+            list.sort_unstable();
+            list.dedup();
         }
     }
 

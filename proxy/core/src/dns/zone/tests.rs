@@ -365,6 +365,28 @@ fn many_hosts_with_many_ports_have_addresses_alone() {
 }
 
 #[test]
+fn the_addresses_of_slices_that_are_too_many_have_no_names() {
+    let mut zone = zone();
+    for (name, first) in [("db-2", 1), ("db-3", 2)] {
+        let endpoint = |n: u8| json!({"addresses": Vec::from_iter((0..250).map(|m| format!("10.{first}.{n}.{m}")))});
+        let endpoints = from_value((0..250).map(endpoint).collect()).expect("endpoints");
+        zone.set_slice(&EndpointSlice { endpoints, ..slice(name, "db", "") });
+    }
+    let published = &zone.namespaces["default"]["db"].published;
+    assert_eq!(published.addresses.len(), 2 + 250 * 250);
+    assert!(published.addresses.is_sorted());
+}
+
+#[test]
+fn an_address_that_slices_repeat_is_published_once() {
+    let mut zone = zone();
+    zone.set_slice(&slice("db-2", "db", "4 2:db-0 1:db-0"));
+    let published = &zone.namespaces["default"]["db"].published;
+    let addresses = [1, 2, 4].map(|last| IpAddr::from([10, 244, 0, last]));
+    assert_eq!((&published.addresses[..], &published.hosts["db-0"][..]), (&addresses[..], &addresses[..2]));
+}
+
+#[test]
 fn no_more_records_are_made_than_are_wanted() {
     let (mut zone, hosts) = (zone(), String::from_iter((1..=100).map(|n| format!("{n} "))));
     zone.set_service(&service("many", json!({"clusterIP": "None"})));
