@@ -9,6 +9,7 @@
 //!
 //! Source: `networking/v1` IngressSpec; the rules of ingress-controller-conformance; `createServers` of ingress-nginx.
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -18,7 +19,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressClass, IngressSpec};
 
 use crate::node::Family;
-use crate::observed::{self, Protocol};
+use crate::observed::{self, Protocol, Targets};
 use crate::ruleset::{listed, usable};
 
 #[cfg(test)]
@@ -79,6 +80,8 @@ pub struct Objects<'a> {
     pub services: BTreeMap<(&'a str, &'a str), &'a Service>,
     /// The slices of each.
     pub slices: BTreeMap<(&'a str, &'a str), Vec<&'a EndpointSlice>>,
+    /// The same by their ports, for each family; sorted when a backend first names the Service.
+    targets: BTreeMap<(&'a str, &'a str), OnceCell<[Targets<'a>; 2]>>,
 }
 
 impl<'a> Objects<'a> {
@@ -96,7 +99,8 @@ impl<'a> Objects<'a> {
                 by_service.entry(place).or_default().push(slice);
             }
         }
-        Self { services, slices: by_service }
+        let targets = by_service.keys().map(|place| (*place, OnceCell::new())).collect();
+        Self { services, slices: by_service, targets }
     }
 
     /// About how many entries are made for an Ingress: endpoints for each host and path, a secret for each host.
@@ -129,15 +133,21 @@ impl<'a> Objects<'a> {
         });
         let Some(port) = port else { return Some(found) };
         found.http2 = port.app_protocol.as_deref() == Some("kubernetes.io/h2c");
-        let slices = self.slices.get(&(namespace, wanted.name.as_str())).map(Vec::as_slice).unwrap_or_default();
         let name = port.name.as_deref().unwrap_or_default();
-        let of = |family: Family| {
-            let slices: Vec<_> = slices.iter().copied().filter(|slice| slice.address_type == family.name()).collect();
-            usable(&observed::endpoints(name, Protocol::Tcp, &slices, None), |_| true)
-        };
+        let of = |targets| usable(&observed::endpoints(name, Protocol::Tcp, targets, None), |_| true);
+        let families = self.targets(observed::place(&service.metadata)).into_iter().flatten();
         // Both families lead to the same pods: one is enough.
-        found.endpoints = Family::ALL.into_iter().map(of).find(|endpoints| !endpoints.is_empty()).unwrap_or_default();
+        found.endpoints = families.map(of).find(|endpoints| !endpoints.is_empty()).unwrap_or_default();
         Some(found)
+    }
+
+    /// Of a Service, for each family; `None` if it has no slices.
+    fn targets(&self, service: (&'a str, &'a str)) -> Option<&[Targets<'a>; 2]> {
+        let slices = self.slices.get(&service)?;
+        let of = |family: Family| {
+            observed::targets(slices.iter().copied().filter(|slice| slice.address_type == family.name()))
+        };
+        Some(self.targets.get(&service)?.get_or_init(|| Family::ALL.map(of)))
     }
 }
 

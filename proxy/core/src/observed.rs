@@ -125,6 +125,9 @@ pub(crate) struct Endpoint {
 /// The endpoints of a port, by address and port: slices may repeat one while it moves between them.
 pub(crate) type Endpoints = BTreeMap<(IpAddr, u16), Endpoint>;
 
+/// By the name and protocol of a port, the slices that have it, each with the number at which its endpoints answer.
+pub(crate) type Targets<'a> = BTreeMap<(&'a str, Protocol), Vec<(&'a EndpointSlice, u16)>>;
+
 /// Namespace and name.
 pub(crate) fn place(metadata: &ObjectMeta) -> (&str, &str) {
     (metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
@@ -270,17 +273,31 @@ fn may_serve(address: IpAddr) -> bool {
     !(is_special || address.is_unspecified() || address.is_loopback() || address.is_multicast())
 }
 
+/// Sorts the slices of one Service by the ports that they have. O(their ports), sorted.
+pub(crate) fn targets<'a>(slices: impl IntoIterator<Item = &'a EndpointSlice>) -> Targets<'a> {
+    let mut targets = Targets::new();
+    // No bound counts a slice without endpoints.
+    for slice in slices.into_iter().filter(|slice| slice.endpoints.iter().flatten().next().is_some()) {
+        let mut seen = BTreeSet::new();
+        for port in slice.ports.iter().flatten() {
+            let Some(protocol) = Protocol::read(port.protocol.as_deref()) else { continue };
+            let key = (port.name.as_deref().unwrap_or_default(), protocol);
+            if seen.insert(key)
+                && let Some(target) = port.port.and_then(|n| number_of(n, "port").ok())
+            {
+                targets.entry(key).or_default().push((slice, target));
+            }
+        }
+    }
+    targets
+}
+
 /// The endpoints of one port, known by its name, out of its Service's slices of one family, as a node sees them.
 ///
 /// Missing conditions count as upstream's: ready unless said otherwise, serving like ready.
-pub(crate) fn endpoints(name: &str, protocol: Protocol, slices: &[&EndpointSlice], node: Option<&Node>) -> Endpoints {
+pub(crate) fn endpoints(name: &str, protocol: Protocol, targets: &Targets<'_>, node: Option<&Node>) -> Endpoints {
     let mut found = Endpoints::new();
-    for slice in slices {
-        let matches = |p: &&k8s_openapi::api::discovery::v1::EndpointPort| {
-            p.name.as_deref().unwrap_or_default() == name && Protocol::read(p.protocol.as_deref()) == Some(protocol)
-        };
-        let target = slice.ports.iter().flatten().find(matches).and_then(|p| p.port);
-        let Some(target) = target.and_then(|n| number_of(n, "port").ok()) else { continue };
+    for &(slice, target) in targets.get(&(name, protocol)).into_iter().flatten() {
         for endpoint in slice.endpoints.iter().flatten() {
             // An endpoint's addresses are interchangeable, says the API; upstream takes the first.
             let address = endpoint.addresses.first().and_then(|a| a.parse::<IpAddr>().ok());

@@ -16,7 +16,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use crate::affinity::{Period, tags};
 use crate::element::{Front, Key, Place, Scope, Value, Way};
 use crate::node::Node;
-use crate::observed::{self, Endpoint, Endpoints, Port, Protocol, Reason, ServiceName};
+use crate::observed::{self, Endpoint, Endpoints, Port, Protocol, Reason, ServiceName, Targets};
 use crate::pick::{ENDPOINTS_MAX, Pick};
 
 #[cfg(test)]
@@ -155,9 +155,13 @@ pub fn build<'a>(
     for port in &ports {
         builder.owners.entry(port.front(port.address)).or_insert(&port.service);
     }
+    let (mut of, mut targets) = (None, Targets::new());
     for port in &ports {
-        let slices = by_service.get(&port.service).map(Vec::as_slice).unwrap_or_default();
-        let mut endpoints = observed::endpoints(&port.name, port.protocol, slices, Some(node));
+        // The ports of a Service follow each other.
+        if of.replace(&port.service) != Some(&port.service) {
+            targets = observed::targets(by_service.get(&port.service).into_iter().flatten().copied());
+        }
+        let mut endpoints = observed::endpoints(&port.name, port.protocol, &targets, Some(node));
         if port.by_node && endpoints.is_empty() {
             let here = Endpoint { local: true, ready: true, ..Endpoint::default() };
             endpoints.extend(node.dns.map(|place| (place, here)));
