@@ -5,6 +5,7 @@
 //!
 //! Source: `nfnetlink_conntrack.h`. Kernels before 5.8 don't filter what they list, so that it is looked at here as well.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
@@ -15,6 +16,9 @@ use proxy_core::fronts::Fronts;
 use proxy_core::node::Family;
 
 use crate::netlink::{self, NESTED, ask, attribute, find, message};
+
+/// Places that are forgotten one by one, for each of which the kernel walks its whole table. With more it lists once.
+const WALKS_MAX: usize = 8;
 
 /// `NFNL_SUBSYS_CTNETLINK`, and with it `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE`.
 const GET: u16 = 0x101;
@@ -93,13 +97,10 @@ fn flush(netlink: &OwnedFd, family: u8, filter: &[u8]) -> io::Result<()> {
     ask(netlink, &message(DELETE, ACKNOWLEDGE, family, filter), |_| {})
 }
 
-/// Makes the kernel forget UDP connections to these fronts that none of their endpoints answers. One list for all.
-///
-/// # Errors
-/// What the kernel refuses.
-pub(crate) fn forget_astray(fronts: &Fronts) -> io::Result<()> {
+/// Deletes what is stale out of one list of all UDP connections of the families that are wanted.
+fn sweep(is_wanted: impl Fn(Family) -> bool, is_stale: impl Fn(Place, Place) -> bool) -> io::Result<()> {
     let only_udp = filter(&attribute(2 | NESTED, &attribute(1, &[UDP])), BY_PROTOCOL);
-    let (family, filter) = match (fronts.has(Family::V4), fronts.has(Family::V6)) {
+    let (family, filter) = match (is_wanted(Family::V4), is_wanted(Family::V6)) {
         (false, false) => return Ok(()),
         (true, false) => (V4, only_udp),
         (false, true) => (V6, only_udp),
@@ -107,16 +108,28 @@ pub(crate) fn forget_astray(fronts: &Fronts) -> io::Result<()> {
         (true, true) => (ANY_FAMILY, Vec::new()),
     };
     let netlink = netlink::open(SockProtocol::NetlinkNetFilter)?;
-    delete(&netlink, family, &filter, |called, answering| fronts.is_astray(called, answering))
+    delete(&netlink, family, &filter, is_stale)
 }
 
-/// Makes the kernel forget UDP connections to these places. It walks its whole table for each.
+/// Makes the kernel forget UDP connections to these fronts that none of their endpoints answers. One list for all.
 ///
 /// # Errors
 /// What the kernel refuses.
-pub(crate) fn forget(places: impl IntoIterator<Item = Place>) -> io::Result<()> {
+pub(crate) fn forget_astray(fronts: &Fronts) -> io::Result<()> {
+    sweep(|family| fronts.has(family), |called, answering| fronts.is_astray(called, answering))
+}
+
+/// Makes the kernel forget UDP connections to these places.
+///
+/// # Errors
+/// What the kernel refuses.
+pub(crate) fn forget(places: &BTreeSet<Place>) -> io::Result<()> {
+    if places.len() > WALKS_MAX {
+        let has = |family| places.iter().any(|(address, _)| Family::of(*address) == family);
+        return sweep(has, |_, answering| places.contains(&answering));
+    }
     let netlink = netlink::open(SockProtocol::NetlinkNetFilter)?;
-    for (address, port) in places {
+    for &(address, port) in places {
         let (family, kind, octets) = source(address);
         let ip = attribute(1 | NESTED, &attribute(kind, &octets));
         let protocol = [attribute(1, &[UDP]), attribute(2, &port.to_be_bytes())].concat();

@@ -157,10 +157,10 @@ impl Owner {
         self.make_bare().await;
         checks.reset();
         loop {
-            // The kernel walks its whole table for each endpoint, for milliseconds: the next change doesn't wait for that.
+            // The kernel walks its whole table, for milliseconds: the next change doesn't wait for that.
             if forgetting.is_empty() && !(self.gone.is_empty() && self.opened.is_empty()) {
                 let (gone, opened) = (std::mem::take(&mut self.gone), std::mem::take(&mut self.opened));
-                forgetting.spawn_blocking(move || conntrack::forget_astray(&opened).and(conntrack::forget(gone)));
+                forgetting.spawn_blocking(move || conntrack::forget_astray(&opened).and(conntrack::forget(&gone)));
             }
             let changed = tokio::select! {
                 Some(forgotten) = forgetting.join_next() => {

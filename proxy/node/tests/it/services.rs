@@ -255,6 +255,27 @@ fn only_the_clients_of_an_endpoint_that_went_are_moved() {
     proxy.stop();
 }
 
+/// The kernel's table isn't walked for each of them, of which the pod would be the last.
+#[test]
+fn a_client_is_moved_soon_when_thousands_of_endpoints_go_with_his() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    api.put(Kind::Service, service("web", WEB, None, json!({})));
+    // They get no new clients while others are ready.
+    let ending = |n: u32| json!({"addresses": [Ipv4Addr::from(0x0a01_0000 + n)], "conditions": terminating(true)});
+    let mut crowd = slice("web", &[1, 2]);
+    crowd["endpoints"].as_array_mut().expect("endpoints").extend((0..30_000).map(ending));
+    api.put(Kind::EndpointSlice, crowd);
+    let proxy = Proxy::start(&network, &api, config(), || {});
+    is_up(&network);
+    let clients = (0..60).map(|_| steady(&network, "node", (WEB, 80)));
+    let (moved, kept): (Vec<_>, Vec<_>) = clients.partition(|client| who(client).as_deref() == Some("pod2"));
+    assert!(!moved.is_empty() && !kept.is_empty());
+    api.put(Kind::EndpointSlice, slice("web", &[0, 2]));
+    eventually("another endpoint", || moved.iter().all(|client| who(client).is_some_and(|pod| pod != "pod2")));
+    assert!(kept.iter().all(|client| who(client).as_deref() != Some("pod1")));
+    proxy.stop();
+}
+
 #[test]
 fn datagrams_find_a_service_that_came_after_them() {
     let (network, api) = (Network::new(), FakeApi::default());
