@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 
 use crate::node::{Cidr, DNS_SERVICE, Family, Node};
 
@@ -84,6 +84,8 @@ pub enum Reason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Port {
     pub(crate) service: ServiceName,
+    /// When the Service was made.
+    pub(crate) created: Option<Time>,
     /// The name by which slices know it; empty for the only one.
     pub(crate) name: String,
     pub(crate) protocol: Protocol,
@@ -186,6 +188,7 @@ pub(crate) fn ports(service: &Service, family: Family, wanted: impl Fn(&IpAddr) 
         let node_port = port.node_port.filter(|n| has_node_ports && *n != 0);
         ports.push(Port {
             service: (namespace.clone(), name.clone()),
+            created: service.metadata.creation_timestamp.clone(),
             name: port.name.clone().unwrap_or_default(),
             protocol,
             address,

@@ -147,8 +147,10 @@ pub fn build<'a>(
             }
         }
     }
-    // R3: of two that claim one address, the first by name gets it; but a cluster IP is its Service's (R4).
-    ports.sort_by(|a, b| (&a.service, a.protocol, a.port).cmp(&(&b.service, b.protocol, b.port)));
+    // R3: of two that claim one address, the older gets it, then the first by name; but a cluster IP is its Service's (R4).
+    ports.sort_by(|a, b| {
+        (&a.created, &a.service, a.protocol, a.port).cmp(&(&b.created, &b.service, b.protocol, b.port))
+    });
     let mut health: BTreeMap<u16, (ServiceName, BTreeSet<IpAddr>)> = BTreeMap::new();
     let mut builder =
         Builder { ruleset: Ruleset::empty(node), owners: BTreeMap::new(), ranges: BTreeMap::new(), skipped };

@@ -393,7 +393,7 @@ fn what_can_not_be_served_is_named() {
     .assert_eq(&script(&node(false), &[named], &[]));
 }
 
-/// The first by name gets it, whatever the order of arrival.
+/// Of two that are as old the first by name gets it, whatever the order of arrival.
 #[test]
 fn an_address_has_one_owner() {
     let mut second = service(json!({}));
@@ -410,6 +410,18 @@ fn an_address_has_one_owner() {
         skipped default/zebra: node port 30080/tcp belongs to default/web
     "#]]
     .assert_eq(&script(&node(false), &services, &[slice("2:here")]));
+}
+
+#[test]
+fn an_external_address_stays_with_the_older_service() {
+    let made = |name: &str, year: u32, address: &str| {
+        let mut one = service(json!({"type": "ClusterIP", "clusterIPs": [address], "externalIPs": ["192.0.2.7"]}));
+        one.metadata.name = Some(name.to_owned());
+        one.metadata.creation_timestamp = from_value(json!(format!("{year}-01-01T00:00:00Z"))).expect("a time");
+        one
+    };
+    let text = script(&node(false), &[made("aardvark", 2021, "10.96.0.2"), made("web", 2020, "10.96.0.1")], &[]);
+    assert!(text.ends_with("skipped default/aardvark: 192.0.2.7:80/tcp belongs to default/web\n"), "{text}");
 }
 
 /// R4.
