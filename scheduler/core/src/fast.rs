@@ -370,6 +370,13 @@ impl Cluster {
     #[must_use]
     pub fn fork(&self) -> Self {
         let (ledger, budgets, profiles) = (self.ledger.clone(), self.budgets.clone(), self.profiles.clone());
-        Self { ledger, budgets, profiles, next_start: self.next_start, ..Self::default() }
+        Self {
+            ledger,
+            budgets,
+            profiles,
+            classes: self.classes.successors(),
+            next_start: self.next_start,
+            ..Self::default()
+        }
     }
 }

@@ -48,6 +48,11 @@ pub(super) struct Classes {
 }
 
 impl Classes {
+    /// None, and none of their numbers is given again: examples of pods remember those.
+    pub(super) fn successors(&self) -> Self {
+        Self { now: self.now, ..Self::default() }
+    }
+
     /// Whether the class of a number is still there. If so, it was asked for.
     pub(super) fn ask_for(&mut self, number: u64) -> bool {
         let Some(kept) = self.all.get_mut(&number) else { return false };
