@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::atomic::Ordering;
 
 use expect_test::{Expect, expect};
 use k8s_openapi::api::resource::v1::DeviceRequestAllocationResult;
@@ -160,7 +159,7 @@ fn a_hard_search_is_given_up_early_once_it_was_in_vain_on_some_nodes() {
     let claims: Vec<String> = (0..9).map(|number| format!("device=c{number}")).collect();
     let pod = pod(&["p"].into_iter().chain(claims.iter().map(String::as_str)).collect::<Vec<_>>());
     let wanted = all.want(&pod).unwrap().unwrap();
-    let tried = |node| (wanted.fits(&all, node).is_ok(), wanted.spare.load(Ordering::Relaxed) > 0);
+    let tried = |node| (wanted.fits(&all, node).is_ok(), !wanted.is_out_of_steps());
     let tried: Vec<_> = nodes.iter().map(tried).collect();
     assert_eq!(tried, [(false, true), (false, true), (false, true), (false, false), (true, false)]);
 }

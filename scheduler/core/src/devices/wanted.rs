@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::quantity::QuantityError;
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
@@ -45,7 +45,7 @@ pub struct Wanted {
     asks: Vec<Ask>,
     extended: Option<Extended>,
     /// What searches have left of [`SPARE_STEPS`].
-    pub(super) spare: Arc<AtomicUsize>,
+    spare: Arc<AtomicUsize>,
 }
 
 fn objection(why: impl Into<String>) -> Objection {
@@ -237,6 +237,11 @@ impl Wanted {
         let is_near = |claim: &Claim| claim.nodes.as_ref().is_none_or(|nodes| nodes.matches(&node.name, &node.labels));
         let can_use = |(place, claim): &(String, Arc<Claim>)| is_near(claim) && !devices.is_hopeless(place, claim);
         if self.claims.iter().all(can_use) { Ok(given) } else { Err(Unfit::Unreachable) }
+    }
+
+    /// Whether searches are given up early from now on.
+    pub(crate) fn is_out_of_steps(&self) -> bool {
+        self.spare.load(Ordering::Relaxed) == 0
     }
 
     /// Whether nothing but what its claims ask for says where it may go: none has devices yet.

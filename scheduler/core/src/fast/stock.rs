@@ -62,6 +62,10 @@ impl Ledger {
             return *known;
         }
         let found = wanted.fits(&self.devices, self.node(node)).is_ok();
+        // K1: the next attempt has the steps to find out, as it needn't search the nodes before this one.
+        if !found && wanted.is_out_of_steps() {
+            return false;
+        }
         let known = &mut self.stock.kinds[kind].has_enough;
         known.resize(known.len().max(at + 1), None);
         known[at] = Some(found);
