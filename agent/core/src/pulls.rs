@@ -44,14 +44,6 @@ impl Pulls {
         }
     }
 
-    /// That wasn't waited for to its end, and has left the image of this id, or none.
-    pub fn break_off(&mut self, name: &str, left: Option<String>) {
-        self.end(name);
-        if let Some(id) = left {
-            self.proofs.entry(id).or_default();
-        }
-    }
-
     /// All pulls of a name were an earlier agent's, and have left the image of this id, or none.
     pub fn abandon(&mut self, name: &str, left: Option<String>) {
         self.begun.remove(name);

@@ -25,8 +25,6 @@ use crate::volumes::{is_left_to_runtime, is_there};
 const PULL_MAX: Duration = Duration::from_secs(1800);
 /// A pull is told to go on after this, and each time that it has taken twice as long. CRI doesn't say how far it is.
 const PULL_SLOW: Duration = Duration::from_secs(10);
-/// What the runtime is given to notice that nobody waits for a pull any more.
-const BROKEN_OFF_WITHIN: Duration = Duration::from_secs(2);
 /// After this nobody is warned of a missing pull secret.
 const SECRETS_WITHIN: Duration = Duration::from_secs(10);
 
@@ -119,7 +117,7 @@ impl Hands {
             return Err(Failure { reason: "InvalidImageName", message });
         }
         let present = self.image(image).await.map_err(|e| failure("ImageInspectError", &e))?;
-        if let Some(present) = present.as_ref().filter(|_| policy != "Always")
+        if let Some(present) = present.filter(|_| policy != "Always")
             && (has_had || self.may_use(pod, image, &present.id).await?)
         {
             let text = format!("Container image {image:?} already present on machine and can be accessed by the pod");
@@ -132,7 +130,7 @@ impl Hands {
             return Err(Failure { reason: "ErrImageNeverPull", message });
         }
         say(false, "Pulling", &format!("Pulling image {image:?}"));
-        let mut pulling = pin!(self.pull(pod, image, present.map(|it| it.id), turn));
+        let mut pulling = pin!(self.pull(pod, image, turn));
         let (begun, mut slow) = (Instant::now(), PULL_SLOW);
         let pulled = loop {
             match tokio::time::timeout_at(begun + slow, &mut pulling).await {
@@ -200,19 +198,14 @@ impl Hands {
         self.keyring.note(change).await.map_err(|e| failure("ErrImagePull", &e))
     }
 
-    /// `before`: the id of the image that has the name now.
-    async fn pull(&self, pod: &Pod, name: &str, before: Option<String>, turn: &mut Turn<'_>) -> Result<(), Failure> {
+    async fn pull(&self, pod: &Pod, name: &str, turn: &mut Turn<'_>) -> Result<(), Failure> {
         let keys = self.keys(pod, name).await?;
         let is_private = keys.iter().any(|(_, shown)| shown.is_some());
         if is_private {
             self.note_pulls(|pulls| pulls.begin(name)).await?;
         }
-        let Some(pulled) = turn.pull(self.pull_by(keys, name)).await else {
-            if is_private {
-                self.note_broken_off(name, before).await?;
-            }
-            return Err(Failure { reason: "ErrImagePull", message: "the pod is being deleted".to_owned() });
-        };
+        let ended = || Err(Failure { reason: "ErrImagePull", message: "the pod is being deleted".to_owned() });
+        let pulled = turn.pull(is_private, self.pull_by(keys, name)).await.unwrap_or_else(ended);
         if let Ok(shown) = &pulled {
             // If that fails the pull stays unfinished, and its image nobody's.
             self.note_pulled(name, shown.clone()).await?;
@@ -221,14 +214,6 @@ impl Hands {
             self.note_pulls(|pulls| pulls.end(name)).await?;
         }
         pulled.map(drop)
-    }
-
-    /// The runtime may have been all but through, and an image of which nothing is noted would be everybody's.
-    async fn note_broken_off(&self, name: &str, before: Option<String>) -> Result<(), Failure> {
-        tokio::time::sleep(BROKEN_OFF_WITHIN).await;
-        let now = self.image(name).await.map_err(|e| failure("ErrImagePull", &e))?;
-        let left = now.map(|image| image.id).filter(|id| Some(id) != before.as_ref());
-        self.note_pulls(|pulls| pulls.break_off(name, left)).await
     }
 
     async fn note_pulled(&self, name: &str, shown: Option<[String; 2]>) -> Result<(), Failure> {

@@ -48,14 +48,13 @@ impl<'a> Turn<'a> {
         self.permit = None;
     }
 
-    /// Gives way, and pulls when the pod hasn't too many pulls; `None` if they were ended first.
-    pub(super) async fn pull<T>(&mut self, pull: impl Future<Output = T>) -> Option<T> {
+    /// Gives way, and pulls when the pod hasn't too many pulls; `None` if they were ended first. One that `is_private` goes on
+    /// once it has begun: the runtime might finish it all the same, and an image of which nothing is noted is everybody's.
+    pub(super) async fn pull<T>(&mut self, is_private: bool, pull: impl Future<Output = T>) -> Option<T> {
         self.give_way();
-        let in_turn = async {
-            let _permit = self.pulling.permits.acquire().await;
-            pull.await
-        };
-        self.pulling.ended.run_until_cancelled(in_turn).await
+        let Pulling { permits, ended } = self.pulling;
+        let _permit = ended.run_until_cancelled(permits.acquire()).await?;
+        if is_private { Some(pull.await) } else { ended.run_until_cancelled(pull).await }
     }
 }
 
@@ -73,7 +72,7 @@ mod tests {
             begun.set(begun.get() + 1);
             std::future::pending().await
         };
-        Turn::take(Some(node), pod).await.pull(pull).await
+        Turn::take(Some(node), pod).await.pull(false, pull).await
     }
 
     #[test]
@@ -83,6 +82,16 @@ mod tests {
         let mut pulls: Vec<_> = all.collect();
         assert!(pulls.iter_mut().all(|pull| pull.now_or_never().is_none()));
         assert_eq!((node.available_permits(), begun.get()), (4, pods.len() * PULLS_MAX));
+    }
+
+    #[test]
+    fn a_pull_with_a_secret_is_waited_for_to_its_end() {
+        let pod = Pulling::default();
+        let mut turn = Turn { permit: None, pulling: &pod };
+        let mut pull = Box::pin(turn.pull(true, std::future::pending::<()>()));
+        assert_eq!((&mut pull).now_or_never(), None);
+        pod.end();
+        assert_eq!(pull.now_or_never(), None);
     }
 
     #[test]
