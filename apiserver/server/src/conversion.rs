@@ -32,7 +32,7 @@ use crate::{definitions, large, read, webhooks};
 
 /// Memory that the trees of a page's objects take at once, and one more. A few bytes make a large tree, and defaults make it of none.
 const TREES_BYTES_MAX: usize = 64 << 20;
-/// Of the JSON of the page's other objects: only defaults come to that.
+/// Of the JSON of the page's other objects: only defaults come to that, and a policy's parameters.
 const TEXTS_BYTES_MAX: usize = 128 << 20;
 
 /// Whether an object may be other than its stored bytes say: a webhook converts it, or it lacks defaults.
@@ -133,6 +133,11 @@ pub(crate) async fn straight_or_decoded(
     Ok(made.into_iter().filter_map(|made| made.map(Shown::Straight).or_else(|| decoded.next())).collect())
 }
 
+/// The 500 for more objects than [`decode_many`] keeps.
+pub(crate) fn too_large() -> Status {
+    Status::internal("these objects are too large together, with any defaults; ask for smaller pages, or select fewer")
+}
+
 /// Decodes objects of which there may be more than would fit as trees.
 pub(crate) async fn decode_many(app: &App, target: &Target, found: &[Stored]) -> Result<Vec<Decoded>, Status> {
     let (mut trees, mut texts) = (0, 0);
@@ -143,9 +148,7 @@ pub(crate) async fn decode_many(app: &App, target: &Target, found: &[Stored]) ->
         }
         let json = serde_json::to_vec(&object).map_err(Status::internal)?;
         texts += json.len();
-        let why =
-            "these objects are too large with the defaults that their definition gives them; ask for smaller pages";
-        if texts > TEXTS_BYTES_MAX { Err(Status::internal(why)) } else { Ok(Decoded::Text(json)) }
+        if texts > TEXTS_BYTES_MAX { Err(too_large()) } else { Ok(Decoded::Text(json)) }
     };
     decode_each(app, target, found, keep).await
 }

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use api::decode::BRANCHES_MAX;
+use api::decode::{BRANCHES_MAX, branches};
 use api::resources::Resource;
 use api::status::Status;
 use apiserver_core::admission::act::Act;
@@ -236,8 +236,9 @@ impl<'a> Judges<'a> {
         // The latter as metrics call it.
         let (sort, kind) = if place.is_mutating { (Sort::Mutating, "admit") } else { (Sort::Validating, "validating") };
         let left = self.call.deadline.map(|deadline| deadline.duration_since(begun.into()));
-        let asked =
-            Asked { review: serde_json::to_vec(&review).map_err(Status::internal)?.into(), branches: BRANCHES_MAX };
+        // Many answer with the review that they were sent.
+        let branches = BRANCHES_MAX + branches(act.old) + branches(act.new);
+        let asked = Asked { review: serde_json::to_vec(&review).map_err(Status::internal)?.into(), branches };
         let answer = webhooks::ask(self.app, sort, hook, asked, left).await.map_err(Refusal::Broken);
         let mut remarks = self.call.remarks.lock();
         let answered = answer.and_then(|answer| webhook::answered(name, place, &review, &answer, &mut remarks));
@@ -265,7 +266,9 @@ impl<'a> Judges<'a> {
         let Some(reference) = binding["spec"].get("paramRef") else { return none() };
         let found = match params::namespace(of_kind.resource, reference, act) {
             Ok(namespace) => match definitions::referred(self.app, kind, namespace, reference).await {
-                // Their conversion has failed. Not a 429, which the author could bring about, nor a store that is away.
+                // An author could bring that about, as he could a 429.
+                Err(status) if status == conversion::too_large() => return Err(status),
+                // Their conversion has failed; not a store that is away.
                 Err(status) if status.code() == 500 && policy["spec"]["failurePolicy"] == "Ignore" => {
                     Err("they can't be read")
                 }

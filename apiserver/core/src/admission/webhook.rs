@@ -7,6 +7,7 @@ use api::status::Status;
 use api::{decode, merge};
 use base64::Engine as _;
 use serde::Serialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::act::Act;
@@ -173,12 +174,12 @@ pub fn answered(
     if !place.is_mutating || matches!(patch.trim_ascii(), b"" | b"null" | b"[]") {
         return Ok(None);
     }
-    let steps = match decode::value(&patch) {
-        Ok(Value::Array(steps)) => steps,
-        Ok(_) => return broken("response.patch is no list"),
-        Err(error) => return broken(&format!("response.patch is no list: {error}")),
-    };
+    // One that is too large fails the write, or an author could pad his object to get past a webhook that fails open.
+    if api::raw::read::<Vec<IgnoredAny>>(&patch).is_err() {
+        return broken("response.patch is no list");
+    }
     let object = patched(name, request.object, &patch).map_err(Refusal::Denied)?;
+    let steps = decode::value(&patch).unwrap_or_default();
     let told = json!({"configuration": place.configuration, "webhook": name, "patch": steps, "patchType": "JSONPatch"});
     place.note(PATCHES, told.to_string(), remarks);
     Ok(Some(object))

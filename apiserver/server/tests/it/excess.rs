@@ -86,12 +86,30 @@ fn a_webhook_cannot_answer_with_more_than_a_request_may_have() {
         json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response})
     });
     configure(&cluster, "mutatingwebhookconfigurations", "lavish.sea.example", address, "Fail");
-    for (name, why) in [("beside", "decoding the answer"), ("within", "response.patch")] {
+    for (name, why) in [("beside", "decoding the answer"), ("within", "the patch of admission webhook")] {
         until(why, || {
             let (_, told) = post(&cluster, &format!("{MAPS}?dryRun=All"), &json!({"metadata": {"name": name}}));
             told["message"].as_str().is_some_and(|told| told.contains(why) && told.contains("objects and lists"))
         });
     }
+}
+
+#[test]
+fn a_refusal_counts_though_it_repeats_the_largest_objects() {
+    let cluster = Cluster::start();
+    let address = outside::serve(cluster.dir.path(), |_, review| {
+        let mut answer = review.clone();
+        answer["response"] = json!({"uid": review["request"]["uid"], "allowed": false});
+        // As with an update, which has two.
+        answer["request"]["oldObject"] = review["request"]["object"].clone();
+        answer
+    });
+    configure(&cluster, "validatingwebhookconfigurations", "echo.sea.example", address, "Ignore");
+    let owner = |number| json!({"apiVersion": "v1", "kind": "K", "name": "n", "uid": format!("{number}")});
+    let padded = json!({"metadata": {"name": "m", "ownerReferences": Value::from_iter((0..30_000).map(owner))}});
+    until("it was passed over", || {
+        post(&cluster, &format!("{MAPS}?dryRun=All"), &padded).1["message"].to_string().contains("denied the request")
+    });
 }
 
 #[test]
