@@ -240,19 +240,24 @@ pub(crate) fn who(socket: &UdpSocket) -> Option<String> {
     Some(String::from_utf8_lossy(&name).into_owned())
 }
 
-#[test]
-fn only_the_clients_of_an_endpoint_that_went_are_moved() {
-    let (network, api) = (Network::new(), FakeApi::default());
-    web(&api, &[1, 2], json!({}));
-    let proxy = Proxy::start(&network, &api, config(), || {});
-    is_up(&network);
-    let clients = (0..60).map(|_| steady(&network, "node", (WEB, 80)));
+/// Takes the second of two pods from `web`, and gives it a new one.
+fn clients_of_the_second_pod_are_moved(network: &Network, api: &FakeApi) {
+    let proxy = Proxy::start(network, api, config(), || {});
+    is_up(network);
+    let clients = (0..60).map(|_| steady(network, "node", (WEB, 80)));
     let (moved, kept): (Vec<_>, Vec<_>) = clients.partition(|client| who(client).as_deref() == Some("pod2"));
     assert!(!moved.is_empty() && !kept.is_empty());
     api.put(Kind::EndpointSlice, slice("web", &[0, 2]));
     eventually("another endpoint", || moved.iter().all(|client| who(client).is_some_and(|pod| pod != "pod2")));
     assert!(kept.iter().all(|client| who(client).as_deref() != Some("pod1")));
     proxy.stop();
+}
+
+#[test]
+fn only_the_clients_of_an_endpoint_that_went_are_moved() {
+    let (network, api) = (Network::new(), FakeApi::default());
+    web(&api, &[1, 2], json!({}));
+    clients_of_the_second_pod_are_moved(&network, &api);
 }
 
 /// The kernel's table isn't walked for each of them, of which the pod would be the last.
@@ -265,15 +270,7 @@ fn a_client_is_moved_soon_when_thousands_of_endpoints_go_with_his() {
     let mut crowd = slice("web", &[1, 2]);
     crowd["endpoints"].as_array_mut().expect("endpoints").extend((0..30_000).map(ending));
     api.put(Kind::EndpointSlice, crowd);
-    let proxy = Proxy::start(&network, &api, config(), || {});
-    is_up(&network);
-    let clients = (0..60).map(|_| steady(&network, "node", (WEB, 80)));
-    let (moved, kept): (Vec<_>, Vec<_>) = clients.partition(|client| who(client).as_deref() == Some("pod2"));
-    assert!(!moved.is_empty() && !kept.is_empty());
-    api.put(Kind::EndpointSlice, slice("web", &[0, 2]));
-    eventually("another endpoint", || moved.iter().all(|client| who(client).is_some_and(|pod| pod != "pod2")));
-    assert!(kept.iter().all(|client| who(client).as_deref() != Some("pod1")));
-    proxy.stop();
+    clients_of_the_second_pod_are_moved(&network, &api);
 }
 
 #[test]
