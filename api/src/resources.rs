@@ -10,7 +10,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use crate::schema::{TypeId, kind_type};
 
 /// A resource or a subresource.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Resource {
     /// API group; empty for the core group.
     pub group: &'static str,
@@ -45,7 +45,7 @@ pub struct Resource {
 }
 
 /// What is particular to a custom resource.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Custom {
     /// The version that objects are stored in, if it is another.
     pub storage: Option<&'static Resource>,
@@ -64,7 +64,7 @@ pub struct Custom {
 }
 
 /// JSON pointers of what a Scale shows.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Scale {
     /// Replicas that are wanted.
     pub spec: &'static str,
@@ -75,7 +75,7 @@ pub struct Scale {
 }
 
 /// A column of a custom resource's table.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub struct Column {
     /// Its heading.
     pub name: &'static str,
@@ -109,6 +109,13 @@ impl Resource {
     pub fn kind_api_version(&self) -> String {
         let group = self.kind_group.unwrap_or(self.group);
         crate::gvk::api_version(group, self.kind_version.unwrap_or(self.version))
+    }
+
+    /// Its memory, without that of its texts.
+    fn bytes(&self) -> usize {
+        let words = self.verbs.capacity() + self.short_names.capacity() + self.categories.capacity();
+        let fields = |custom: &Custom| size_of_val(&custom.columns[..]) + size_of_val(&custom.selectable[..]);
+        size_of::<Self>() + words * size_of::<&str>() + self.custom.as_ref().map_or(0, fields)
     }
 }
 
@@ -240,13 +247,16 @@ fn parse(line: &'static str) -> Option<Resource> {
 }
 
 /// What was added, and the texts that it is made of. Both stay: they are as many as there are different definitions of custom
-/// resources in a process's life, and a few hundred bytes each.
+/// resources in a process's life. Who takes those from outside bounds them by [`added_bytes`].
 #[derive(Default)]
 struct Added {
-    /// By group and name.
-    resources: HashMap<[&'static str; 2], Vec<&'static Resource>>,
+    resources: HashSet<&'static Resource>,
     texts: HashSet<&'static str>,
+    bytes: usize,
 }
+
+/// What a set and the allocator take for an entry, beside its bytes.
+const ENTRY_BYTES: usize = 48;
 
 static ADDED: LazyLock<Mutex<Added>> = LazyLock::new(Mutex::default);
 
@@ -264,6 +274,7 @@ pub fn intern(text: &str) -> &'static str {
     }
     let kept: &'static str = Box::leak(text.to_owned().into_boxed_str());
     added.texts.insert(kept);
+    added.bytes += ENTRY_BYTES + kept.len();
     kept
 }
 
@@ -271,13 +282,19 @@ pub fn intern(text: &str) -> &'static str {
 #[must_use]
 pub fn add(resource: Resource) -> &'static Resource {
     let mut added = added();
-    let namesakes = added.resources.entry([resource.group, resource.name]).or_default();
-    if let Some(known) = namesakes.iter().copied().find(|known| **known == resource) {
+    if let Some(known) = added.resources.get(&resource) {
         return known;
     }
     let kept: &'static Resource = Box::leak(Box::new(resource));
-    namesakes.push(kept);
+    added.resources.insert(kept);
+    added.bytes += ENTRY_BYTES + kept.bytes();
     kept
+}
+
+/// The memory that [`intern`] and [`add`] have taken so far, roughly. It never shrinks.
+#[must_use]
+pub fn added_bytes() -> usize {
+    added().bytes
 }
 
 /// Every resource and subresource, in discovery's order within a group version.
@@ -332,6 +349,17 @@ mod tests {
         assert_eq!((scale.kind, scale.kind_api_version().as_str()), ("Scale", "autoscaling/v1"));
         assert_eq!(by_kind("", "v1", "Pod").unwrap().short_names, ["po"]);
         assert!(find("", "v1", "pods/status").is_none());
+    }
+
+    /// No other test here adds any.
+    #[test]
+    fn what_is_added_is_counted_once() {
+        let boats =
+            || Resource { categories: vec![intern(&"a".repeat(5000)); 1000], ..parse("R sea v1 boats").unwrap() };
+        let (first, bytes) = (add(boats()), added_bytes());
+        assert!((21_000..22_000).contains(&bytes), "{bytes}");
+        assert!(std::ptr::eq(add(boats()), first));
+        assert_eq!(added_bytes(), bytes);
     }
 
     #[test]

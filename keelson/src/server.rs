@@ -99,6 +99,10 @@ pub(crate) struct ServerArgs {
     /// MiB for collections that are often listed; those that don't fit are read from the store. A quarter as much is for lists as they were zipped
     #[arg(long, default_value_t = 64)]
     list_cache_mib: u16,
+    /// MiB for the names and columns of custom and aggregated resources, which stay until the server ends, also after they have
+    /// changed or gone. Beyond, no new ones are taken
+    #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..))]
+    max_mib_for_definitions: u16,
     /// How often the store's history is compacted, and oftener if it would fill the store; 0 leaves that to the store
     #[arg(long, default_value = "5m", value_parser = crate::store_args::duration)]
     etcd_compaction_interval: Duration,
@@ -245,6 +249,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         connections_max: connections_max(args.max_connections)?,
         user_bytes_max: usize::from(args.max_mib_per_user) << 20,
         cache_bytes_max: usize::from(args.list_cache_mib) << 20,
+        definitions_bytes_max: usize::from(args.max_mib_for_definitions) << 20,
         encryption: args.encryption_provider_config.clone(),
         flags: args.flags.clone(),
         audit: args.audit_policy_file.clone().zip(args.audit_log_path.clone()).map(|(policy, file)| AuditLog {

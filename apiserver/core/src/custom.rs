@@ -100,6 +100,20 @@ pub fn versions(definition: &Value) -> Vec<Arc<Version>> {
         .collect()
 }
 
+/// Whether a change of a definition is of those that make other resources each time, which stay until the process ends. `old` is null
+/// if it is new. Other changes add a few at most, and only once.
+pub fn adds_resources(old: &Value, new: &Value) -> bool {
+    fn parts(definition: &Value) -> impl Iterator<Item = &Value> {
+        let of_versions = meta::items(definition, "/spec/versions").iter().flat_map(|version| {
+            ["name", "storage", "additionalPrinterColumns", "selectableFields", "subresources"]
+                .map(|field| &version[field])
+        });
+        let spec = &definition["spec"];
+        [&spec["scope"], &spec["names"], &definition["status"]["acceptedNames"]].into_iter().chain(of_versions)
+    }
+    parts(old).ne(parts(new))
+}
+
 /// Those of versions, in their order. Many say the same, and share it.
 fn schemas(versions: &[Value]) -> Vec<Arc<Dormant>> {
     let mut all: Vec<Arc<Dormant>> = Vec::new();

@@ -34,7 +34,7 @@ use crate::read::storage_status;
 use crate::router::Target;
 use crate::storage::{Seen, Stored};
 use crate::webhooks::Credentials;
-use crate::{entitled, large, read};
+use crate::{definitions, entitled, large, read};
 
 /// A namespace's default account is made by a controller: so often it is looked for, and with these pauses.
 const ACCOUNT_TRIES: u32 = 20;
@@ -193,6 +193,7 @@ impl<'a> Admission<'a> {
         }
         call.warn(target.custom.iter().flat_map(|custom| custom.warnings(old, new)));
         entitled::check(app, call, target, old, new).await?;
+        definitions::check_room(app, target.resource, old, new)?;
         match restricted(app, &call.user) {
             Some(node) if old.is_null() => {
                 node_restriction::create(node, target.resource, new)?;

@@ -199,6 +199,8 @@ pub(crate) async fn pass(app: &App, mut call: Call, service: &Value) -> Result<R
 pub(crate) async fn look_after(app: Arc<App>) {
     // Each has a task: one that hangs keeps no other waiting.
     let mut watched: BTreeMap<String, (Arc<Value>, AbortOnDropHandle<()>)> = BTreeMap::new();
+    // Across changes of an APIService, or each would let its server list as much again.
+    let mut ever_listed: BTreeMap<String, Arc<Mutex<aggregation::Listed>>> = BTreeMap::new();
     let mut is_start = true;
     loop {
         match register(&app, is_start).await {
@@ -211,9 +213,11 @@ pub(crate) async fn look_after(app: Arc<App>) {
         let served: Vec<String> = known.values().filter_map(|service| group_version(service)).collect();
         app.aggregation.listed.lock().retain(|group_version, _| served.contains(group_version));
         app.aggregation.documents.lock().retain(|group_version, _| served.contains(group_version));
+        ever_listed.retain(|name, _| known.contains_key(name));
         for (name, service) in known {
-            watched.entry(name).or_insert_with(|| {
-                (service.clone(), AbortOnDropHandle::new(tokio::spawn(keep_looking(app.clone(), service))))
+            watched.entry(name).or_insert_with_key(|name| {
+                let listed = ever_listed.entry(name.clone()).or_default().clone();
+                (service.clone(), AbortOnDropHandle::new(tokio::spawn(keep_looking(app.clone(), service, listed))))
             });
         }
         tokio::select! {
@@ -277,11 +281,11 @@ fn is_same(one: &Value, other: &Value) -> bool {
     meta::uid(one) == meta::uid(other) && one["spec"] == other["spec"]
 }
 
-async fn keep_looking(app: Arc<App>, service: Arc<Value>) {
+async fn keep_looking(app: Arc<App>, service: Arc<Value>, listed: Arc<Mutex<aggregation::Listed>>) {
     let Some((group, version)) = aggregation::remote(&service) else { return };
-    let mut listed = aggregation::Listed::default();
     loop {
-        let found = list(&app, &service, group, version).await.map(|list| listed.resources(group, version, &list));
+        let found =
+            list(&app, &service, group, version).await.map(|list| listed.lock().resources(group, version, &list));
         let judged = match found {
             Ok(found) => {
                 note(&app, &service, group, version, found).await;

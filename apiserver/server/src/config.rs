@@ -71,6 +71,8 @@ pub struct Config {
     pub user_bytes_max: usize,
     /// Bytes for collections that are often listed.
     pub cache_bytes_max: usize,
+    /// Bytes for the names and columns of all resources that are defined in the life of the process, also of those that have gone.
+    pub definitions_bytes_max: usize,
     /// An `EncryptionConfiguration`, which says what lies encrypted in the store. `None`: nothing.
     pub encryption: Option<PathBuf>,
     /// The flags that all this was made of, for `/flagz`. Monitoring may read them.

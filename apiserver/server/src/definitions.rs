@@ -19,7 +19,7 @@ use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::custom::{self, Version};
 use apiserver_core::options::{DeleteOptions, ListOptions, Query};
-use apiserver_core::{kinds, meta, storage_form, stored};
+use apiserver_core::{aggregation, kinds, meta, storage_form, stored};
 use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -267,6 +267,21 @@ pub(crate) async fn on_create(app: &App, version: Option<&Version>, name: &str) 
 pub(crate) fn terminating(resource: &Resource, name: &str) -> Status {
     let why = "create not allowed while custom resource definition is terminating";
     Status::forbidden(resource.group, resource.name, name, why)
+}
+
+/// Refuses a definition or an APIService that would add to the resources that stay in memory, once these have all that they may.
+pub(crate) fn check_room(app: &App, resource: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
+    let adds = match resource.group {
+        GROUP => custom::adds_resources(old, new),
+        aggregation::GROUP => aggregation::remote(old).is_none() && aggregation::remote(new).is_some(),
+        _ => false,
+    };
+    if !adds || resources::added_bytes() <= app.config.definitions_bytes_max {
+        return Ok(());
+    }
+    let why = "this apiserver keeps the names and columns of all resources that were ever defined while it ran, and they \
+        fill --max-mib-for-definitions; restart each apiserver, or raise that";
+    Err(Status::forbidden(resource.group, resource.name, meta::called(new), why))
 }
 
 /// Gives a definition those of its names that are free (D2). Its author is answered afterwards, and so can use it at once.

@@ -149,7 +149,7 @@ pub(crate) async fn route(app: Arc<App>, mut call: Call) -> Result<Response<Body
         Ok(()) => dispatch(&app, call, target, verb).await,
         Err(refusal) => Err(refusal),
     };
-    if let Some(name) = redefined {
+    if let Some(name) = redefined.filter(|_| result.is_ok()) {
         Box::pin(definitions::establish(&app, &name)).await;
     }
     if is_of_seats && let Err(error) = Box::pin(crate::seats::note_dangling(&app)).await {

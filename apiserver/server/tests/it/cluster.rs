@@ -184,6 +184,7 @@ impl Cluster {
             connections_max: 1 << 16,
             user_bytes_max: 256 << 20,
             cache_bytes_max: 64 << 20,
+            definitions_bytes_max: 128 << 20,
             encryption: None,
             flags: Default::default(),
             audit: None,

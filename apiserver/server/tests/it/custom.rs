@@ -12,7 +12,7 @@ use crate::kubectl::Kubectl;
 use crate::programs::kubectls;
 use crate::wire::{MAPS, call, post};
 
-const DEFINITION: &str = "
+pub(crate) const DEFINITION: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: boats.sea.example}
@@ -45,7 +45,8 @@ spec:
             properties: {sails: {type: integer}}
 ";
 
-const BOATS: &str = "/apis/sea.example/v1/namespaces/default/boats";
+pub(crate) const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub(crate) const BOATS: &str = "/apis/sea.example/v1/namespaces/default/boats";
 
 /// Old kubectls take what begins with a brace for JSON.
 const BOAT: &str = "
@@ -214,9 +215,8 @@ fn a_watch_ends_when_its_definition_changes() {
 /// D4: he would resume from there, and never list.
 #[test]
 fn a_watch_tells_of_nothing_behind_a_change_of_its_definition() {
-    const DEFINED: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let (cluster, patching) = (Cluster::start(), [("content-type", "application/json-patch+json")]);
-    assert_eq!(post(&cluster, DEFINED, &serde_norway::from_str(DEFINITION).expect("YAML")).0, StatusCode::CREATED);
+    assert_eq!(post(&cluster, DEFINITIONS, &serde_norway::from_str(DEFINITION).expect("YAML")).0, StatusCode::CREATED);
     let version = |object: &Value| meta::resource_version(object).parse::<i64>().expect("a version");
     let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"generateName": "b"}, "spec": {"sails": 1}});
     for round in 0..10 {
@@ -230,7 +230,7 @@ fn a_watch_tells_of_nothing_behind_a_change_of_its_definition() {
                 scope.spawn(|| (0..10).for_each(|_| drop(post(&cluster, BOATS, &boat))));
             }
             let patch = json!([{"op": "add", "path": "/spec/versions/0/schema/openAPIV3Schema/title", "value": round.to_string()}]);
-            let path = format!("{DEFINED}/boats.sea.example");
+            let path = format!("{DEFINITIONS}/boats.sea.example");
             version(&call(&cluster, Method::PATCH, &path, &patching, patch.to_string().as_bytes()).1)
         });
         let told = cluster.runtime.block_on(reading).expect("no panic").expect("events");
@@ -243,11 +243,10 @@ fn a_watch_tells_of_nothing_behind_a_change_of_its_definition() {
 /// D2.
 #[test]
 fn who_watches_his_new_definition_sees_it_established() {
-    const ALL: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let cluster = Cluster::start();
-    let made = post(&cluster, ALL, &serde_norway::from_str(DEFINITION).expect("YAML")).1;
+    let made = post(&cluster, DEFINITIONS, &serde_norway::from_str(DEFINITION).expect("YAML")).1;
     assert_eq!(call(&cluster, Method::GET, BOATS, &[], b"").0, StatusCode::OK);
-    let since = format!("{ALL}?watch=1&timeoutSeconds=2&resourceVersion={}", meta::resource_version(&made));
+    let since = format!("{DEFINITIONS}?watch=1&timeoutSeconds=2&resourceVersion={}", meta::resource_version(&made));
     let event = call(&cluster, Method::GET, &since, &[], b"").1;
     assert!(meta::has_condition(&event["object"], "Established"), "{event}");
 }
@@ -256,9 +255,8 @@ fn who_watches_his_new_definition_sees_it_established() {
 #[test]
 fn a_definition_that_changes_anything_but_its_schema_changes_its_document_too() {
     let cluster = Cluster::start();
-    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let definition: Value = serde_norway::from_str(&DEFINITION.replace("      status: {}\n", "")).expect("YAML");
-    assert_eq!(post(&cluster, definitions, &definition).0, StatusCode::CREATED);
+    assert_eq!(post(&cluster, DEFINITIONS, &definition).0, StatusCode::CREATED);
     let get = |path: &str| call(&cluster, Method::GET, path, &[], b"").1;
     let address = || get("/openapi/v3")["paths"]["apis/sea.example/v1"]["serverRelativeURL"].take();
     let has = |path: &str| get("/openapi/v2")["paths"].get(BOATS.replace("default", "{namespace}") + path).is_some();
@@ -266,7 +264,7 @@ fn a_definition_that_changes_anything_but_its_schema_changes_its_document_too() 
     let before = address();
     let status = br#"[{"op": "add", "path": "/spec/versions/0/subresources/status", "value": {}}]"#;
     let media = [("content-type", "application/json-patch+json")];
-    call(&cluster, Method::PATCH, &format!("{definitions}/boats.sea.example"), &media, status);
+    call(&cluster, Method::PATCH, &format!("{DEFINITIONS}/boats.sea.example"), &media, status);
     judges::until("its status isn't told of", || has("/{name}/status"));
     assert!(before.is_string() && address() != before);
 }
@@ -274,13 +272,12 @@ fn a_definition_that_changes_anything_but_its_schema_changes_its_document_too() 
 #[test]
 fn discovery_offers_no_writes_while_a_definition_is_being_deleted() {
     let cluster = Cluster::start();
-    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let mut definition: Value = serde_norway::from_str(DEFINITION).expect("YAML");
     definition["metadata"]["finalizers"] = json!(["sea.example/held"]);
-    assert_eq!(post(&cluster, definitions, &definition).0, StatusCode::CREATED);
+    assert_eq!(post(&cluster, DEFINITIONS, &definition).0, StatusCode::CREATED);
     let listed = || call(&cluster, Method::GET, "/apis/sea.example/v1", &[], b"").1;
     judges::until("it isn't told of", || meta::items(&listed()["resources"][0], "/verbs").len() == 8);
-    call(&cluster, Method::DELETE, &format!("{definitions}/boats.sea.example"), &[], b"");
+    call(&cluster, Method::DELETE, &format!("{DEFINITIONS}/boats.sea.example"), &[], b"");
     let left = json!(["delete", "deletecollection", "get", "list", "watch"]);
     judges::until("writes are still offered", || listed()["resources"][0]["verbs"] == left);
     assert_eq!(listed()["resources"][1]["verbs"], json!(["get", "patch", "update"]), "of its status");
