@@ -126,7 +126,7 @@ async fn remove_by(
     let mut found = app.storage.get(&key).await.map_err(storage_status)?;
     for _ in 0..CONFLICTS_MAX {
         let current = found.take().ok_or_else(|| target.not_found())?;
-        large::meet(current.value.len()).await?;
+        large::meet_tree(&current.value).await?;
         let old = conversion::decode(app, target, &current).await?;
         let (marked, gone) = match decide(app, call, target, options, &old).await? {
             Deletion::Nothing => return Ok((old, false)),
@@ -231,12 +231,13 @@ pub(crate) async fn delete_collection(app: &Arc<App>, call: &Call, target: &Targ
     let (mut list, options) = (render::List::new(target.resource, view), &options);
     while let Some(items) = pages.next(app).await? {
         held.grow_alone(read::bytes_of(&items))?;
-        let largest = items.iter().map(|item| item.value.len()).fold(1, usize::max);
+        let largest = items.iter().map(|item| large::weight(&item.value)).fold(1, usize::max);
         let at_once = (BYTES_AT_ONCE / largest).clamp(1, AT_ONCE);
         // After a failure none begins, and those that have begun end: a Service would leave its Endpoints.
         let failure = OnceLock::new();
         let deleting =
             futures::stream::iter(items.into_iter().take_while(|_| failure.get().is_none())).map(async |item| {
+                large::meet_tree(&item.value).await?;
                 let object = conversion::decode(app, target, &item).await?;
                 match remove_for(app, call, &target.one(&object), options).await {
                     // But for the case that somebody else was faster.

@@ -50,6 +50,8 @@ struct Balance {
     bytes: AtomicUsize,
     bytes_max: usize,
     turns: Arc<Semaphore>,
+    /// Who begins waits here, and only the first of them for turns: so who [needs more](Account::turns_ahead) isn't behind all.
+    door: tokio::sync::Mutex<()>,
     expected: Semaphore,
     debt: Debt,
 }
@@ -96,6 +98,7 @@ impl Accounts {
             bytes: 0.into(),
             bytes_max: self.bytes_max,
             turns: Arc::new(Semaphore::new(turns_of(self.bytes_max))),
+            door: Default::default(),
             expected: Semaphore::new(self.bytes_max.div_ceil(EXPECTED_BYTES)),
             debt: Debt::default(),
         }));
@@ -150,18 +153,25 @@ impl Account {
         &self.0.debt
     }
 
-    /// So many of his turns, one at least and half of all at most, if they are free and nobody waits for them.
+    /// The [`share`](Self::share) of so many turns, if they are free and nobody waits for them.
     pub(crate) fn free_turns(&self, count: usize) -> Option<OwnedSemaphorePermit> {
-        self.0.turns.clone().try_acquire_many_owned(self.share(count)).ok()
+        self.0.turns.clone().try_acquire_many_owned(u32::try_from(self.share(count)).ok()?).ok()
     }
 
     /// The same once they are free. Never `None`: nobody closes the semaphore.
     pub(crate) async fn turns(&self, count: usize) -> Option<OwnedSemaphorePermit> {
-        self.0.turns.clone().acquire_many_owned(self.share(count)).await.ok()
+        let _first = self.0.door.lock().await;
+        self.turns_ahead(count).await
     }
 
-    fn share(&self, turns: usize) -> u32 {
-        u32::try_from(turns.clamp(1, turns_of(self.0.bytes_max) / 2)).unwrap_or(1)
+    /// The same for who has given back fewer. He waits with his trees, so not many may begin and come to do the same.
+    pub(crate) async fn turns_ahead(&self, count: usize) -> Option<OwnedSemaphorePermit> {
+        self.0.turns.clone().acquire_many_owned(u32::try_from(self.share(count)).ok()?).await.ok()
+    }
+
+    /// What is given to who asks for so many turns: one at least, and half of all at most.
+    pub(crate) fn share(&self, turns: usize) -> usize {
+        turns.clamp(1, turns_of(self.0.bytes_max) / 2)
     }
 }
 

@@ -328,14 +328,14 @@ pub(crate) fn head_bytes(uri: &http::Uri, headers: &HeaderMap) -> usize {
 
 /// The answer to a request that was let in.
 async fn route(app: Arc<App>, call: Call, seat: Option<Seat>, is_stream: bool) -> Result<Response<Body>, Status> {
-    let (account, deadline, bytes) = (call.account.clone(), call.deadline, call.body.len());
+    let (account, deadline, body) = (call.account.clone(), call.deadline, call.body.clone());
     // Boxed: futures lie within each other, and each that is begun is copied with all the room that it may need.
     let routed = Box::pin(router::route(app, call));
     if is_stream {
         return guarded(deadline, routed).await;
     }
     // The seat is free before the answer leaves: what is on its way to the client waits for nobody else.
-    guarded(deadline, large::request(&account, seat, bytes, routed)).await
+    guarded(deadline, large::request(&account, seat, &body, routed)).await
 }
 
 /// Lets a request in: its body is here, and there is a seat for it.

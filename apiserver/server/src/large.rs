@@ -7,6 +7,7 @@
 //!          its user's turns, without its seat. From there on its thread leaves the runtime whenever it computes: the kernel
 //!          shares the cores between it and the threads that serve everybody else. Small requests meet nothing of this,
 //!          unless their user's have been found to compute for long ([`debt`]): then all of his are taken for large.
+//!          Who makes trees takes as many turns as these [weigh](weight).
 //!
 //! Invariants
 //!   L1  No request waits for a turn while it has one, so none waits for ever.
@@ -31,7 +32,7 @@ use crate::seats::{self, Seat};
 
 /// Less than this takes some milliseconds at the worst.
 pub(crate) const BYTES_MIN: usize = 32 << 10;
-/// A request takes a turn for so many bytes, and half of its user's at most.
+/// A request takes a turn for so many bytes, or so much [`weight`], and half of its user's at most.
 const BYTES_A_TURN: usize = 256 << 10;
 /// A turn is given up after so long a wait for a webhook or an aggregated server: that may be down, or need a turn of the same user's.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -44,8 +45,7 @@ tokio::task_local! {
 struct Work {
     seat: RefCell<Option<Seat>>,
     account: Account,
-    /// L1: it asks once.
-    has_asked: Cell<bool>,
+    asked: Cell<Asked>,
     turn: Cell<Option<OwnedSemaphorePermit>>,
     /// The memory that it [`keeps`] while it waits for another server, and that which is counted since it gave up its turn.
     trees: Cell<usize>,
@@ -54,24 +54,48 @@ struct Work {
     is_large: Cell<bool>,
 }
 
-/// Does a user's request with a body of so many `bytes`; it may [`meet`] more. Its seat is given back with the outcome. Who needs
-/// none is exempt from fairness, and runs up no debt.
+/// Whether a request has asked for turns (L1).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Asked {
+    No,
+    /// It has them, waits for them, or has given them up for good.
+    Yes,
+    /// It has given them back, to ask for more.
+    ForTooFew,
+}
+
+/// A 32nd of the memory that a text's tree may take, but no less than its bytes: `{"a":…}` makes 700 of six, and `[…]` 128 of two. A
+/// write has some four trees, so a turn stands for 32 MiB.
+pub(crate) fn weight(text: &[u8]) -> usize {
+    if text.len() < BYTES_MIN {
+        return text.len();
+    }
+    if !matches!(text, [b'{' | b'[', ..]) {
+        // Protobuf and YAML would have to be read to tell.
+        return 4 * text.len();
+    }
+    let opened = |(&first, &next)| 16 * usize::from((first == b'{') & (next != b'}')) + 2 * usize::from(first == b'[');
+    text.len() + text.iter().zip(&text[1..]).map(opened).sum::<usize>()
+}
+
+/// Does a user's request, which may [`meet`] more than its `body`. Its seat is given back with the outcome. Who needs none is exempt
+/// from fairness, and runs up no debt.
 ///
 /// # Errors
 /// As [`meet`], and the request's own.
 pub(crate) async fn request<T>(
     account: &Account,
     seat: Option<Seat>,
-    bytes: usize,
+    body: &[u8],
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
     let debt = seat.as_ref().map(|_| account.debt());
     // A controller in debt would lose its lease behind its own requests.
     let is_urgent = seat.as_ref().is_some_and(Seat::is_urgent);
     let work = async {
-        meet(bytes).await?;
+        meet_tree(body).await?;
         if !is_urgent && debt.is_some_and(|debt| debt.is_due(Instant::now())) {
-            take_turn(0).await?;
+            take_turns(0, 0).await?;
         }
         work.await
     };
@@ -128,9 +152,19 @@ fn aside<T>(work: impl FnOnce() -> T) -> T {
 
 impl Work {
     fn new(account: &Account, seat: Option<Seat>, turn: Option<OwnedSemaphorePermit>) -> Self {
-        let has_asked = turn.is_some().into();
+        let asked = if turn.is_some() { Asked::Yes } else { Asked::No }.into();
         let (seat, account, turn) = (seat.into(), account.clone(), turn.into());
-        Self { seat, account, has_asked, turn, trees: 0.into(), held: None.into(), is_large: false.into() }
+        Self { seat, account, asked, turn, trees: 0.into(), held: None.into(), is_large: false.into() }
+    }
+
+    /// Makes the turns that it has so many. If those aren't free it has none, and will ask anew (L1).
+    fn widen(&self, turns: usize) {
+        let Some(mut own) = self.turn.take() else { return };
+        if let lacking @ 1.. = self.account.share(turns).saturating_sub(own.num_permits()) {
+            let Some(more) = self.account.free_turns(lacking) else { return self.asked.set(Asked::ForTooFew) };
+            own.merge(more);
+        }
+        self.turn.set(Some(own));
     }
 
     /// Turns bound the trees of a user's requests. Without one they are counted for him.
@@ -151,12 +185,31 @@ pub(crate) async fn meet(bytes: usize) -> Result<(), Status> {
     if bytes < BYTES_MIN {
         return Ok(());
     }
-    take_turn(bytes).await?;
+    take_turns(bytes / BYTES_A_TURN, bytes).await?;
+    go_aside().await;
+    Ok(())
+}
+
+/// The request is about to make a tree of a text, and takes the turns for that though it has fewer already.
+///
+/// # Errors
+/// As [`meet`].
+pub(crate) async fn meet_tree(text: &[u8]) -> Result<(), Status> {
+    if text.len() < BYTES_MIN {
+        return Ok(());
+    }
+    let turns = weight(text) / BYTES_A_TURN;
+    let _ = WORK.try_with(|state| state.widen(turns));
+    take_turns(turns, text.len()).await?;
+    go_aside().await;
+    Ok(())
+}
+
+async fn go_aside() {
     if WORK.try_with(|state| state.is_large.replace(true)) == Ok(false) {
         // It is aside from the next time that it is polled.
         tokio::task::yield_now().await;
     }
-    Ok(())
 }
 
 /// The request is about to read pages, whose size it will only know when they are here.
@@ -164,34 +217,49 @@ pub(crate) async fn meet(bytes: usize) -> Result<(), Status> {
 /// # Errors
 /// As [`meet`].
 pub(crate) async fn expect_pages() -> Result<(), Status> {
-    take_turn(0).await
+    take_turns(0, 0).await
 }
 
-async fn take_turn(bytes: usize) -> Result<(), Status> {
-    let asks = WORK.try_with(|state| (!state.has_asked.replace(true)).then(|| state.account.clone()));
-    let Ok(Some(account)) = asks else { return Ok(()) };
-    let turns = bytes / BYTES_A_TURN;
+/// So many `bytes` are counted for its user while it waits.
+async fn take_turns(turns: usize, bytes: usize) -> Result<(), Status> {
+    let asks = WORK.try_with(|state| {
+        let asked = state.asked.replace(Asked::Yes);
+        (asked != Asked::Yes).then(|| (state.account.clone(), asked))
+    });
+    let Ok(Some((account, asked))) = asks else { return Ok(()) };
     let turn = match account.free_turns(turns) {
         Some(turn) => Some(turn),
+        // Who goes on after a refusal, as a write does whose guess was wrong, mustn't do so without a turn.
         None => {
-            WORK.with(|state| state.seat.borrow_mut().as_mut().map(Seat::vacate));
-            let mut waiting = account.hold(0);
-            waiting.grow(OPEN_BYTES + bytes)?;
-            let turn = timeout(seats::WAIT_MAX, account.turns(turns)).await.map_err(|_| seats::too_many())?;
-            drop(waiting);
-            // Those before it may have been answered and not read.
-            account.check()?;
-            turn
+            queue(&account, asked, turns, bytes).await.inspect_err(|_| WORK.with(|state| state.asked.set(asked)))?
         }
     };
     WORK.with(|state| state.turn.set(turn));
     Ok(())
 }
 
+async fn queue(
+    account: &Account,
+    asked: Asked,
+    turns: usize,
+    bytes: usize,
+) -> Result<Option<OwnedSemaphorePermit>, Status> {
+    WORK.with(|state| state.seat.borrow_mut().as_mut().map(Seat::vacate));
+    let mut waiting = account.hold(0);
+    waiting.grow(OPEN_BYTES + bytes)?;
+    let turn =
+        async { if asked == Asked::ForTooFew { account.turns_ahead(turns).await } else { account.turns(turns).await } };
+    let turn = timeout(seats::WAIT_MAX, turn).await.map_err(|_| seats::too_many())?;
+    drop(waiting);
+    // Those before it may have been answered and not read.
+    account.check()?;
+    Ok(turn)
+}
+
 /// The request may be about to [`wait_for`] another server, with trees of so many bytes. A small one isn't asked for them.
 pub(crate) fn keeps(trees: impl FnOnce() -> usize) {
     let _ = WORK.try_with(|state| {
-        if state.has_asked.get() {
+        if state.asked.get() == Asked::Yes {
             state.trees.set(state.trees.get().max(trees()));
         }
     });

@@ -101,6 +101,7 @@ pub(crate) async fn get(app: &Arc<App>, call: &Call, target: &Target) -> Result<
     {
         return Ok(reply(StatusCode::OK, view.form.encoding.media_type(), body));
     }
+    large::meet_tree(&found.value).await?;
     answer_object(target.resource, view, StatusCode::OK, conversion::decode(app, target, &found).await?)
 }
 

@@ -29,7 +29,7 @@ pub(crate) async fn answer(app: &Arc<App>, call: &Call, target: &Target, verb: &
         _ => {
             let found = app.storage.get(&target.key()).await.map_err(storage_status)?;
             let found = found.ok_or_else(|| target.not_found())?;
-            large::meet(found.value.len()).await?;
+            large::meet_tree(&found.value).await?;
             conversion::decode(app, target, &found).await?
         }
     };

@@ -204,7 +204,7 @@ pub(crate) async fn modify_with(
         || !is_native(resource);
     let mut turn = async |current: Option<Stored>| -> Result<Turn, Status> {
         let current = current.ok_or_else(|| target.not_found())?;
-        large::meet(current.value.len()).await?;
+        large::meet_tree(&current.value).await?;
         let parts = if is_whole { None } else { stored::decode_apart(&current.value, current.revision) };
         let (mut old, mut apart) = match parts {
             Some(parts) => parts,

@@ -10,6 +10,11 @@ use crate::held::Accounts;
 /// What gives a user two turns.
 const SMALL_ACCOUNT: usize = 1 << 20;
 
+/// JSON that weighs its bytes.
+fn flat(bytes: usize) -> Vec<u8> {
+    b"{}".iter().copied().cycle().take(bytes).collect()
+}
+
 /// A request that has met so many bytes, and goes on with something.
 async fn under_way(account: &Account, bytes: usize, rest: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     let (tell, told) = oneshot::channel();
@@ -19,14 +24,14 @@ async fn under_way(account: &Account, bytes: usize, rest: impl Future<Output = (
         rest.await;
         Ok(())
     };
-    let running = tokio::spawn(async move { drop(request(&account, None, bytes, work).await) });
+    let running = tokio::spawn(async move { drop(request(&account, None, &flat(bytes), work).await) });
     told.await.expect("it has its turn");
     running
 }
 
 /// The code of a request that meets so many bytes and is done.
 async fn code(account: &Account, bytes: usize) -> u16 {
-    request(account, None, 0, meet(bytes)).await.map_or_else(|status| status.code(), |_| 200)
+    request(account, None, b"", meet(bytes)).await.map_or_else(|status| status.code(), |_| 200)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -59,7 +64,59 @@ async fn a_request_takes_one_turn_however_often_it_asks() {
     // One turn is left: a second could only be waited for.
     let _other = under_way(&eve, BYTES_MIN, pending()).await;
     let often = futures::future::try_join_all([BYTES_MIN; 5].map(meet));
-    assert!(request(&eve, None, 0, often).await.is_ok());
+    assert!(request(&eve, None, b"", often).await.is_ok());
+}
+
+/// What gives a user eight turns.
+const USUAL_ACCOUNT: usize = 256 << 20;
+
+/// As many objects as a body may have, in the bytes of one turn and a half.
+fn nested() -> Vec<u8> {
+    br#"{"a":1"#.repeat(1 << 16)
+}
+
+#[tokio::test]
+async fn who_makes_large_trees_of_few_bytes_takes_the_turns_for_these() {
+    let eve = Accounts::new(USUAL_ACCOUNT).of("eve").expect("room");
+    let (nested, long) = (nested(), flat(nested().len()));
+    let leaves_five = async |body, stored| {
+        request(&eve, None, body, async { meet_tree(stored).await.map(|()| eve.free_turns(4).zip(eve.free_turns(1))) })
+            .await
+            .is_ok_and(|free| free.is_some())
+    };
+    assert!(leaves_five(&long[..], &long[..]).await);
+    assert!(!leaves_five(&nested, b"").await);
+    assert!(!leaves_five(b"", &nested).await);
+    assert!(!leaves_five(&long, &nested).await, "also if its body had got one");
+}
+
+/// L1: were they to keep the one that they have, all would wait for each other. And were they to go to the end of the queue, all
+/// would have made the trees of their bodies before the first goes on.
+#[tokio::test]
+async fn who_needs_more_turns_than_are_free_waits_with_none_and_ahead_of_who_begins() {
+    let eve = Accounts::new(USUAL_ACCOUNT).of("eve").expect("room");
+    let (body, stored) = (flat(BYTES_MIN), nested());
+    let [begun, running] = [Cell::new(0), Cell::new(0)];
+    let patch = async || {
+        begun.set(begun.get() + 1);
+        meet_tree(&stored).await?;
+        running.set(running.get() + 1);
+        tokio::task::yield_now().await;
+        assert!(begun.get() <= 16 && running.get() <= 2, "{begun:?} have begun, {running:?} run");
+        begun.set(begun.get() - 1);
+        running.set(running.get() - 1);
+        Ok(())
+    };
+    let all = futures::future::try_join_all((0..30).map(|_| request(&eve, None, &body, patch())));
+    assert!(all.await.is_ok());
+}
+
+#[tokio::test]
+async fn who_was_refused_a_turn_has_none() {
+    let eve = Accounts::new(SMALL_ACCOUNT).of("eve").expect("room");
+    let _both = (eve.free_turns(1), eve.free_turns(1));
+    let twice = async { meet(SMALL_ACCOUNT).await.or(meet(SMALL_ACCOUNT).await) };
+    assert!(request(&eve, None, b"", twice).await.is_err());
 }
 
 #[tokio::test]
