@@ -39,9 +39,12 @@ pub enum PatchError {
     /// A `test` operation failed.
     #[error("the server rejected our request due to an error in our request: {0} has another value")]
     Test(String),
-    /// A path isn't there, or a bound is reached.
+    /// A path isn't there, or more is copied than Kubernetes allows.
     #[error("the server rejected our request due to an error in our request: {0}")]
     Rejected(String),
+    /// It reaches a bound that Kubernetes doesn't have.
+    #[error("the server rejected our request due to an error in our request: {0}")]
+    Excessive(String),
 }
 
 impl PatchError {
@@ -51,7 +54,9 @@ impl PatchError {
         match self {
             PatchError::Syntax(_) | PatchError::Apply(_) => Status::bad_request(self.to_string()),
             PatchError::TooLong(_) => Status::request_entity_too_large(self),
-            PatchError::Test(_) | PatchError::Rejected(_) => Status::unprocessable(self.to_string()),
+            PatchError::Test(_) | PatchError::Rejected(_) | PatchError::Excessive(_) => {
+                Status::unprocessable(self.to_string())
+            }
         }
     }
 }
@@ -83,11 +88,11 @@ pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
             let room: &mut usize = room.get_or_insert_with(|| COPIED_BRANCHES_MAX + branches(object));
             let left = room.checked_sub(changed.pointer(copy.from.as_str()).map_or(0, branches));
             *room =
-                left.ok_or_else(|| PatchError::Rejected("it copies too many objects; send it in parts".to_owned()))?;
+                left.ok_or_else(|| PatchError::Excessive("it copies too many objects; send it in parts".to_owned()))?;
         }
         moved += moves(&changed, operation);
         if moved > MOVED_MAX {
-            return Err(PatchError::Rejected(format!("a patch may move {MOVED_MAX} values; send it in parts")));
+            return Err(PatchError::Excessive(format!("a patch may move {MOVED_MAX} values; send it in parts")));
         }
         match operation {
             PatchOperation::Move(step) if step.path.tokens().any(|token| from_end(&token).is_some()) => {
@@ -177,7 +182,7 @@ fn bounded(object: &Value, operation: &PatchOperation, copied: usize) -> Result<
         PatchOperation::Remove(_) | PatchOperation::Test(_) => return Ok(0),
     };
     if path.count() + value.map_or(0, nesting) > NESTING_MAX {
-        return Err(PatchError::Rejected(format!("an object may be nested {NESTING_MAX} levels deep")));
+        return Err(PatchError::Excessive(format!("an object may be nested {NESTING_MAX} levels deep")));
     }
     let bytes = match operation {
         PatchOperation::Copy(_) => value.map_or(0, |value| value.to_string().len()),

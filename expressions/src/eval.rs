@@ -85,6 +85,11 @@ impl<'a> Scope<'a> {
         self.meter.is_spent
     }
 
+    /// Whether any expression was ended for its work, which Kubernetes doesn't count: there it might have had a value.
+    pub fn is_overworked(&self) -> bool {
+        self.left.is_overworked || self.meter.is_overworked
+    }
+
     /// The value of an expression.
     ///
     /// # Errors

@@ -56,11 +56,13 @@ pub(crate) struct Meter {
     pub(crate) work: usize,
     /// More was asked for than was left.
     pub(crate) is_spent: bool,
+    /// That was work, while cost was left.
+    pub(crate) is_overworked: bool,
 }
 
 impl Meter {
     pub(crate) fn allowing(cost: usize) -> Self {
-        Self { cost, work: cost * STEPS, is_spent: false }
+        Self { cost, work: cost * STEPS, is_spent: false, is_overworked: false }
     }
 
     /// The cost that is left, or what the work that is left stands for.
@@ -77,6 +79,7 @@ impl Meter {
 
     pub(crate) fn take_back(&mut self, rest: Self) {
         (self.cost, self.work) = (self.cost + rest.cost, self.work + rest.work);
+        self.is_overworked |= rest.is_overworked;
     }
 
     pub(crate) fn charge(&mut self, cost: usize) -> Result<(), String> {
@@ -86,6 +89,7 @@ impl Meter {
     }
 
     pub(crate) fn work(&mut self, steps: usize) -> Result<(), String> {
+        self.is_overworked |= !self.is_spent && steps > self.work;
         self.is_spent |= steps > self.work;
         self.work = self.work.saturating_sub(steps);
         if self.is_spent { Err("operation cancelled: actual cost limit exceeded".to_owned()) } else { Ok(()) }

@@ -29,7 +29,7 @@ use crate::app::{App, fresh_uid};
 use crate::conversion::Decoded;
 use crate::http::Call;
 use crate::router::Target;
-use crate::webhooks::{Asked, Sort};
+use crate::webhooks::{Asked, Failure, Sort};
 use crate::{admission, body, conversion, definitions, large, webhooks};
 
 pub(crate) const GROUP: &str = "admissionregistration.k8s.io";
@@ -239,7 +239,10 @@ impl<'a> Judges<'a> {
         // Many answer with the review that they were sent.
         let branches = BRANCHES_MAX + branches(act.old) + branches(act.new);
         let asked = Asked { review: serde_json::to_vec(&review).map_err(Status::internal)?.into(), branches };
-        let answer = webhooks::ask(self.app, sort, hook, asked, left).await.map_err(Refusal::Broken);
+        let answer = webhooks::ask(self.app, sort, hook, asked, left).await.map_err(|failure| match failure {
+            Failure::Broken(why) => Refusal::Broken(why),
+            Failure::Excessive(why) => Refusal::Denied(webhook::unanswered(name, &why)),
+        });
         let mut remarks = self.call.remarks.lock();
         let answered = answer.and_then(|answer| webhook::answered(name, place, &review, &answer, &mut remarks));
         place.note_call(name, matches!(&answered, Ok(Some(patched)) if patched != act.new), &mut remarks);

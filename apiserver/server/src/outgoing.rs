@@ -155,17 +155,8 @@ pub(crate) async fn ask_whole(
     body: Bytes,
     most: usize,
 ) -> Result<Response<Bytes>, String> {
-    ask_over(&mut connect(to).await?, to, request(to, method, path, headers, full(body))?, most).await
-}
-
-/// The same over a connection that is open.
-pub(crate) async fn ask_over(
-    sender: &mut Sender,
-    to: &Destination,
-    request: Request<Body>,
-    most: usize,
-) -> Result<Response<Bytes>, String> {
-    read_body(to, ask_head(sender, to, request).await?, most).await
+    let (mut sender, request) = (connect(to).await?, request(to, method, path, headers, full(body))?);
+    read_body(to, ask_head(&mut sender, to, request).await?, most).await
 }
 
 /// Sends a request and waits until its answer begins. The rest comes only while `sender` is kept.

@@ -12,8 +12,10 @@ use base64::Engine as _;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, header};
 use rustls::ClientConfig;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 use transport::tls::{self, Trust};
+use transport::whole::{Unread, whole};
 use url::{Position, Url};
 
 pub(crate) use self::credentials::Credentials;
@@ -24,7 +26,7 @@ use crate::large;
 use crate::outgoing::{self, Destination, REQUESTS_MAX, Sender};
 use crate::read;
 
-/// Largest answer: an object and a patch of it.
+/// Largest answer, beside what it repeats of the review: an object and a patch of it.
 const ANSWER_BYTES_MAX: usize = 2 * crate::http::BODY_BYTES_MAX;
 /// What a conversion may take; its definition has no say in that.
 const CONVERSION_SECONDS: u64 = 30;
@@ -47,6 +49,22 @@ pub(crate) enum Sort {
 pub(crate) struct Asked {
     pub(crate) review: Bytes,
     pub(crate) branches: usize,
+}
+
+/// Why there is no answer.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("{0}")]
+    Broken(String),
+    /// There is one that Kubernetes would read, and it may be a refusal. The author of the object may have made it so large or deep.
+    #[error("{0}")]
+    Excessive(String),
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self::Broken(why)
+    }
 }
 
 /// A connection to where a `clientConfig` points.
@@ -89,16 +107,32 @@ impl Line {
         (to.origin() == from.origin()).then(|| to[Position::BeforePath..Position::AfterQuery].to_owned())
     }
 
-    async fn ask(&mut self, at: &str, review: Bytes) -> Result<Response<Bytes>, String> {
+    async fn ask(&mut self, at: &str, review: Bytes) -> Result<Response<Bytes>, Failure> {
         let json = HeaderValue::from_static("application/json");
         let agent = (header::USER_AGENT, HeaderValue::from_static("kube-apiserver-admission"));
         let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, json.clone()), (header::ACCEPT, json), agent]);
         headers.extend(self.authorization.clone().map(|shown| (header::AUTHORIZATION, shown)));
-        // A whole page of a list is converted at once, and may grow by that.
-        let most = ANSWER_BYTES_MAX + if self.sort == Sort::Converting { 2 * review.len() } else { 0 };
+        // Many repeat the review, and a page of a list may grow by its conversion.
+        let most = ANSWER_BYTES_MAX + 2 * escaped_bytes(&review);
         let request = outgoing::request(&self.to, Method::POST, &self.target(at), headers, full(review))?;
-        outgoing::ask_over(&mut self.sender, &self.to, request, most).await
+        let (head, body) = outgoing::ask_head(&mut self.sender, &self.to, request).await?.into_parts();
+        let why = |error: &Unread| format!("asking {}: {error}", self.to.address);
+        match whole(body, most).await {
+            Ok(body) => Ok(Response::from_parts(head, body)),
+            Err(error @ Unread::TooLong(_)) if head.status.is_success() => Err(Failure::Excessive(why(&error))),
+            Err(error) => Err(why(&error).into()),
+        }
     }
+}
+
+/// How long JSON is when another writes it anew: Go escapes what HTML would misread, and Python all beyond ASCII.
+fn escaped_bytes(json: &[u8]) -> usize {
+    let escaped = |byte: &u8| match byte {
+        b'<' | b'>' | b'&' | 0x7f => 6,
+        0x80.. => 3,
+        _ => 1,
+    };
+    json.iter().map(escaped).sum()
 }
 
 fn kept(app: &App, sort: Sort, config: &Value) -> Option<Line> {
@@ -123,14 +157,15 @@ pub(crate) async fn ask(
     hook: &Value,
     asked: Asked,
     left: Option<Duration>,
-) -> Result<Value, String> {
+) -> Result<Value, Failure> {
     let config = &hook["clientConfig"];
     let seconds = if sort == Sort::Converting { CONVERSION_SECONDS } else { webhook::seconds(hook) };
     // It isn't given up for that: who sets a short timeout mustn't get past a webhook that fails open.
     let query = format!("?timeout={}s", left.map_or(seconds, |left| seconds.min(left.as_secs() + 1)));
     let sent = Box::pin(send(app, sort, config, &query, asked));
     // In Go's words, which Kubernetes' conformance tests look for.
-    let late = |_| Err(format!("failed to call webhook: Post \"{}{query}\": context deadline exceeded", url(config)));
+    let late =
+        |_| Err(format!("failed to call webhook: Post \"{}{query}\": context deadline exceeded", url(config)).into());
     large::wait_for(tokio::time::timeout(Duration::from_secs(seconds), sent)).await.unwrap_or_else(late)
 }
 
@@ -182,7 +217,7 @@ pub(crate) async fn of_service(
     Ok(Destination { host: format!("{name}.{namespace}.svc:{port}"), address, tls, proxy: None })
 }
 
-async fn send(app: &App, sort: Sort, config: &Value, query: &str, asked: Asked) -> Result<Value, String> {
+async fn send(app: &App, sort: Sort, config: &Value, query: &str, asked: Asked) -> Result<Value, Failure> {
     let Asked { review, branches } = asked;
     let (mut answer, mut line) = exchange(app, sort, config, query, &review).await?;
     let mut at = query.to_owned();
@@ -194,10 +229,12 @@ async fn send(app: &App, sort: Sort, config: &Value, query: &str, asked: Asked) 
     }
     let (code, body, address) = (answer.status(), answer.body(), &line.to.address);
     if !code.is_success() {
-        return Err(format!("{address} answered {code}: {:.256}", String::from_utf8_lossy(body)));
+        return Err(format!("{address} answered {code}: {:.256}", String::from_utf8_lossy(body)).into());
     }
-    let answer = api::decode::value_within(body, branches)
-        .map_err(|error| format!("decoding the answer of {address}: {error}"))?;
+    let answer = api::decode::value_within(body, branches).map_err(|error| {
+        let why = format!("decoding the answer of {address}: {error}");
+        if serde_json::from_slice::<IgnoredAny>(body).is_ok() { Failure::Excessive(why) } else { Failure::Broken(why) }
+    })?;
     keep(app, line);
     Ok(answer)
 }
@@ -209,7 +246,7 @@ async fn exchange(
     config: &Value,
     at: &str,
     review: &Bytes,
-) -> Result<(Response<Bytes>, Line), String> {
+) -> Result<(Response<Bytes>, Line), Failure> {
     // The other side may just have closed one that was kept. Webhooks have no side effects that can't be repeated.
     if let Some(mut line) = kept(app, sort, config)
         && let Ok(answer) = line.ask(at, review.clone()).await

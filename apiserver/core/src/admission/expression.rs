@@ -12,6 +12,31 @@ use crate::meta;
 /// Of all `matchConditions` of one webhook or policy.
 const CONDITIONS_COST_MAX: usize = 2_500_000;
 
+/// Why an expression has no value, or what it made is of no use.
+pub(super) struct Fault {
+    pub(super) why: String,
+    /// It has reached a bound that Kubernetes doesn't have.
+    pub(super) is_excess: bool,
+}
+
+impl Fault {
+    /// The `error` of an expression that has just been run.
+    pub(super) fn of(scope: &Scope<'_>, expression: &str, error: &str) -> Self {
+        Self { why: format!("expression '{expression}' resulted in error: {error}"), is_excess: scope.is_overworked() }
+    }
+
+    /// Whether a webhook, or a policy's `spec`, lets the write pass. Never for a bound of ours: an author could pad his object to reach it.
+    pub(super) fn is_ignored_by(&self, judge: &Value) -> bool {
+        !self.is_excess && judge["failurePolicy"] == "Ignore"
+    }
+}
+
+impl From<String> for Fault {
+    fn from(why: String) -> Self {
+        Self { why, is_excess: false }
+    }
+}
+
 /// What expressions can name: the write, its [`Act::to_json`], and a policy's parameters, which are null if it has none.
 pub(super) fn scope<'a>(act: &Act<'a>, request: &'a Value, params: &'a Value) -> Scope<'a> {
     let mut scope = Scope::default();
@@ -37,7 +62,7 @@ pub(super) fn define<'a>(scope: &mut Scope<'a>, policy: &'a Value) {
 
 /// Whether all `matchConditions` hold; what can't be said is an error unless another condition doesn't hold.
 /// Source: `pkg/admission/plugin/webhook/matchconditions/matcher.go`.
-pub(super) fn meets(of: &Value, act: &Act<'_>, params: &Value) -> Result<bool, String> {
+pub(super) fn meets(of: &Value, act: &Act<'_>, params: &Value) -> Result<bool, Fault> {
     let conditions = meta::items(of, "/matchConditions");
     if conditions.is_empty() {
         return Ok(true);
@@ -49,12 +74,8 @@ pub(super) fn meets(of: &Value, act: &Act<'_>, params: &Value) -> Result<bool, S
         match scope.holds(expression) {
             Ok(true) => {}
             Ok(false) => return Ok(false),
-            Err(error) => verdict = Err(failed(expression, &error)),
+            Err(error) => verdict = Err(Fault::of(&scope, expression, &error)),
         }
     }
     verdict
-}
-
-pub(super) fn failed(expression: &str, error: &str) -> String {
-    format!("expression '{expression}' resulted in error: {error}")
 }

@@ -3,13 +3,13 @@
 //! Source: apiserver `pkg/admission/plugin/policy/mutating`; KEP-3962.
 
 use api::decode::{self, DecodeError, Validation};
-use api::merge;
+use api::merge::{self, PatchError};
 use api::resources::Resource;
 use api::status::Status;
 use serde_json::Value;
 
 use super::act::Act;
-use super::expression;
+use super::expression::{self, Fault};
 use crate::custom::Version;
 use crate::ownership::schema::Schema;
 use crate::ownership::{self, typed};
@@ -88,15 +88,16 @@ pub fn change(
     params: &Value,
     kind: Kind<'_>,
 ) -> Result<Option<Value>, Status> {
-    let fail = |why: String| {
-        if meta::text(policy, "/spec/failurePolicy") == "Ignore" {
+    let fail = |fault: Fault| {
+        if fault.is_ignored_by(&policy["spec"]) {
             return Ok(());
         }
+        let why = fault.why;
         let why =
             format!("policy '{}' with binding '{}' denied request: {why}", meta::name(policy), meta::name(binding));
         Err(Status::failed_policy(act.resource.group, act.resource.name, act.name, &why, "Invalid"))
     };
-    if !expression::meets(&policy["spec"], act, params).or_else(|why| fail(why).map(|()| false))? {
+    if !expression::meets(&policy["spec"], act, params).or_else(|fault| fail(fault).map(|()| false))? {
         return Ok(None);
     }
     let mut new = act.new.clone();
@@ -104,7 +105,7 @@ pub fn change(
         // Each sees what the last one made, with its defaults.
         match mutated(policy, mutation, &Act { new: &new, ..*act }, params, kind) {
             Ok(made) => new = made,
-            Err(why) => fail(why)?,
+            Err(fault) => fail(fault)?,
         }
         check_size(&new)?;
         if matches!(kind, Kind::Own(_)) {
@@ -116,22 +117,29 @@ pub fn change(
 }
 
 /// What one mutation makes of the object.
-fn mutated(policy: &Value, mutation: &Value, act: &Act<'_>, params: &Value, kind: Kind<'_>) -> Result<Value, String> {
+fn mutated(policy: &Value, mutation: &Value, act: &Act<'_>, params: &Value, kind: Kind<'_>) -> Result<Value, Fault> {
     let is_patch = meta::text(mutation, "/patchType") == "JSONPatch";
     let text = meta::text(mutation, if is_patch { "/jsonPatch/expression" } else { "/applyConfiguration/expression" });
     let (mut new, request) = (act.new.clone(), act.to_json());
     let mut scope = expression::scope(act, &request, params);
     expression::define(&mut scope, policy);
-    let mut made = scope.json(text).map_err(|error| expression::failed(text, &error))?;
+    let mut made = scope.json(text).map_err(|error| Fault::of(&scope, text, &error))?;
     decode::whole_numbers(&mut made);
     if is_patch {
         return match merge::json_patch(&mut new, made.to_string().as_bytes()) {
             // A test is the condition of its patch.
-            Ok(()) | Err(merge::PatchError::Test(_)) => Ok(new),
-            Err(error) => Err(format!("JSON Patch: {error}")),
+            Ok(()) | Err(PatchError::Test(_)) => Ok(new),
+            Err(error) => {
+                // What CEL has made is JSON, unless it has too many objects or levels.
+                let is_excess =
+                    matches!(error, PatchError::Syntax(_) | PatchError::TooLong(_) | PatchError::Excessive(_));
+                Err(Fault { why: format!("JSON Patch: {error}"), is_excess: is_excess && made.is_array() })
+            }
         };
     }
-    let untyped = |why: String| format!("error applying patch: failed to convert patch object to typed object: {why}");
+    let untyped = |why: String| {
+        Fault::from(format!("error applying patch: failed to convert patch object to typed object: {why}"))
+    };
     if !made.is_object() {
         return Err(untyped("it is no object".to_owned()));
     }
@@ -140,7 +148,7 @@ fn mutated(policy: &Value, mutation: &Value, act: &Act<'_>, params: &Value, kind
     // What others have put there would be lost without a word.
     if let Some(place) = typed::first_atomic(kind.schema(), &made) {
         let why = "may not mutate atomic arrays, maps or structs";
-        return Err(format!("error applying patch: invalid ApplyConfiguration: {why}: {place}"));
+        return Err(format!("error applying patch: invalid ApplyConfiguration: {why}: {place}").into());
     }
     ownership::merge_into(kind.schema(), &mut new, &made);
     Ok(new)
@@ -158,6 +166,11 @@ mod tests {
     use crate::user::User;
 
     fn changed(mutations: Value, conditions: Value) -> Result<Value, Status> {
+        changed_by(json!({"matchConditions": conditions, "mutations": mutations,
+            "variables": [{"name": "who", "expression": "request.userInfo.username"}]}))
+    }
+
+    fn changed_by(spec: Value) -> Result<Value, Status> {
         let pods = api::resources::find("", "v1", "pods").expect("pods");
         let pod = json!({"metadata": {"name": "p", "labels": {"a": "1"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         let user = User::authenticated("ann", []);
@@ -184,8 +197,7 @@ mod tests {
             namespace_object: &Value::Null,
             authorizer: &authorizer,
         };
-        let policy = json!({"metadata": {"name": "x"}, "spec": {"matchConditions": conditions, "mutations": mutations,
-            "variables": [{"name": "who", "expression": "request.userInfo.username"}]}});
+        let policy = json!({"metadata": {"name": "x"}, "spec": spec});
         change(&policy, &json!({"metadata": {"name": "y"}}), &act, &Value::Null, Kind::Own(pods))
             .map(|changed| changed.unwrap_or_else(|| pod.clone()))
     }
@@ -223,6 +235,23 @@ mod tests {
             changed(mutations, json!([])).map(drop).map_err(|status| status.code())
         };
         assert_eq!([grown(3), grown(10)], [Ok(()), Err(413)]);
+    }
+
+    /// An author would bring as many containers as it takes.
+    #[test]
+    fn a_policy_that_fails_open_is_not_left_out_for_the_length_of_its_patch() {
+        let patched = |path: &str, times: u32| {
+            let expression = format!("lists.range({times}).map(n, JSONPatch{{op: 'add', path: '{path}', value: 'x'}})");
+            let mutation = json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}});
+            let new = changed_by(json!({"failurePolicy": "Ignore", "mutations": [mutation]}));
+            new.map(|new| new["metadata"]["labels"]["a"] == "x")
+                .map_err(|status| status.to_string().contains("maximum"))
+        };
+        let label = "/metadata/labels/a";
+        assert_eq!(
+            [patched(label, 2), patched("/no/where", 2), patched(label, 10_001)],
+            [Ok(true), Ok(false), Err(true)]
+        );
     }
 
     fn meta_name(one: &Value) -> &str {

@@ -7,8 +7,9 @@ use api::status::Status;
 use expressions::Scope;
 use serde_json::{Value, json};
 
+use super::Remarks;
 use super::act::Act;
-use super::{Remarks, expression};
+use super::expression::{self, Fault};
 use crate::meta;
 
 /// Of what a policy notes in the audit log under one key.
@@ -40,11 +41,11 @@ pub fn judge(
     params: &Value,
     remarks: &mut Remarks,
 ) -> Result<(), Status> {
-    let fails_open = meta::text(policy, "/spec/failurePolicy") == "Ignore";
+    let counts = |fault: Fault| (!fault.is_ignored_by(&policy["spec"])).then_some(fault.why);
     match expression::meets(&policy["spec"], act, params) {
         Ok(true) => {}
-        Err(error) if !fails_open => return answer(policy, binding, act, &[(0, error, "")], remarks),
-        _ => return Ok(()),
+        Ok(false) => return Ok(()),
+        Err(fault) => return answer(policy, binding, act, counts(fault).map(|why| (0, why, "")).as_slice(), remarks),
     }
     let (request, mut faults) = (act.to_json(), Vec::new());
     let mut scope = expression::scope(act, &request, params);
@@ -53,8 +54,7 @@ pub fn judge(
         let expression = meta::text(validation, "/expression").trim();
         match scope.holds(expression) {
             Ok(true) => {}
-            Err(_) if fails_open => {}
-            Err(error) => faults.push((index, expression::failed(expression, &error), "")),
+            Err(error) => faults.extend(counts(Fault::of(&scope, expression, &error)).map(|why| (index, why, ""))),
             Ok(false) => {
                 let made = scope.message(validation["messageExpression"].as_str());
                 let message = made.unwrap_or_else(|| match meta::text(validation, "/message") {
@@ -68,11 +68,11 @@ pub fn judge(
     let noted = annotate(policy, &mut scope, remarks);
     answer(policy, binding, act, &faults, remarks)?;
     // Whatever the binding says: the write would be missing from the log.
-    noted.or_else(|why| if fails_open { Ok(()) } else { Err(denial(policy, binding, act, &why, "")) })
+    noted.err().and_then(counts).map_or(Ok(()), |why| Err(denial(policy, binding, act, &why, "")))
 }
 
 /// Notes what a policy has for the audit log; tells of the first expression that fails.
-fn annotate(policy: &Value, scope: &mut Scope<'_>, remarks: &mut Remarks) -> Result<(), String> {
+fn annotate(policy: &Value, scope: &mut Scope<'_>, remarks: &mut Remarks) -> Result<(), Fault> {
     let mut noted = Ok(());
     for annotation in meta::items(policy, "/spec/auditAnnotations") {
         let key = format!("{}/{}", meta::name(policy), meta::text(annotation, "/key"));
@@ -82,7 +82,7 @@ fn annotate(policy: &Value, scope: &mut Scope<'_>, remarks: &mut Remarks) -> Res
                 let value = made.as_str().map(str::trim).filter(|value| !value.is_empty());
                 remarks.annotations.extend(value.map(|value| (key, format!("{value:.ANNOTATION_CHARS_MAX$}"))));
             }
-            Err(error) => noted = noted.and(Err(expression::failed(text, &error))),
+            Err(error) => noted = noted.and(Err(Fault::of(scope, text, &error))),
         }
     }
     noted

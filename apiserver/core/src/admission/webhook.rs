@@ -31,8 +31,8 @@ pub fn concerns(webhook: &Value, act: &Act<'_>) -> Option<&'static Resource> {
 /// If they can't be judged, and it fails closed.
 pub fn is_asked(webhook: &Value, act: &Act<'_>) -> Result<bool, Status> {
     match expression::meets(webhook, act, &Value::Null) {
-        Err(_) if fails_open(webhook) => Ok(false),
-        meets => meets.map_err(|error| Status::forbidden(act.resource.group, act.resource.name, act.name, &error)),
+        Err(fault) if fault.is_ignored_by(webhook) => Ok(false),
+        meets => meets.map_err(|fault| Status::forbidden(act.resource.group, act.resource.name, act.name, &fault.why)),
     }
 }
 
@@ -175,7 +175,7 @@ pub fn answered(
         return Ok(None);
     }
     // One that is too large fails the write, or an author could pad his object to get past a webhook that fails open.
-    if api::raw::read::<Vec<IgnoredAny>>(&patch).is_err() {
+    if serde_json::from_slice::<Vec<IgnoredAny>>(&patch).is_err() {
         return broken("response.patch is no list");
     }
     let object = patched(name, request.object, &patch).map_err(Refusal::Denied)?;
@@ -327,6 +327,30 @@ mod tests {
         annotate("w.example", &json!({"auditAnnotations": many}), &mut remarks);
         assert_eq!(remarks.annotations["w.example/0"], "first");
         assert!((1000..5000).contains(&remarks.annotations.len()), "{}", remarks.annotations.len());
+    }
+
+    /// Kubernetes charges 30,000 for the pairs, and would find them false.
+    #[test]
+    fn who_fails_open_is_not_passed_by_work_that_kubernetes_does_not_count() {
+        let (user, object) = (User::authenticated("eve", []), json!({"spec": {"all": Vec::from_iter(0..6000)}}));
+        let act = act(&user, &object, &Value::Null);
+        let pairs = "object.spec.all.all(one, one in object.spec.all) && object.spec.all.size() < 9";
+        let costly = "object.spec.all.all(a, object.spec.all.all(b, true))";
+        let binding = json!({"spec": {"validationActions": ["Deny"]}});
+        for (expression, is_passed) in [(pairs, false), (costly, true), ("object.nothing", true)] {
+            let one = json!([{"name": "one", "expression": expression}]);
+            assert_eq!(is_asked(&json!({"failurePolicy": "Ignore", "matchConditions": one}), &act).is_ok(), is_passed);
+            for mut spec in [
+                json!({"matchConditions": one}),
+                json!({"validations": one}),
+                json!({"variables": one, "validations": [{"expression": "variables.one"}]}),
+            ] {
+                spec["failurePolicy"] = "Ignore".into();
+                let judged =
+                    policy::judge(&json!({"spec": spec}), &binding, &act, &Value::Null, &mut Remarks::default());
+                assert_eq!(judged.is_ok(), is_passed, "{spec}");
+            }
+        }
     }
 
     #[test]

@@ -1,15 +1,16 @@
-//! Webhooks, policies and the audit log, when what they are given or give is far more than is usual.
+//! Webhooks, policies, definitions and the audit log, when what they are given or give is far more than is usual.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::custom::{BOATS, DEFINITION, DEFINITIONS};
 use crate::judges::{GROUP, configure, until};
 use crate::outside;
 use crate::settings::{audited, noted};
-use crate::wire::{MAPS, post};
+use crate::wire::{MAPS, call, post};
 
 const WRITES_OF_MAPS: &str = r#"{"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],
     "rules": [{"level": "Metadata", "verbs": ["create"], "namespaces": ["default"], "resources": [{"resources": ["configmaps"]}]}]}"#;
@@ -19,7 +20,7 @@ fn make(cluster: &Cluster, path: &str, object: &Value) {
     assert_eq!(status, StatusCode::CREATED, "{made}");
 }
 
-/// A policy for ConfigMaps in `default`, whose parameters are so many of them in `kube-public`, named `p0` and on.
+/// A policy for ConfigMaps in `default`, whose parameters, unless it names their kind, are so many of them in `kube-public`, named `p0` and on.
 fn demand(cluster: &Cluster, mut spec: Value, params: usize) {
     let metadata = |name: String| json!({"name": name, "labels": {"is": "param"}});
     for number in 0..params {
@@ -31,7 +32,9 @@ fn demand(cluster: &Cluster, mut spec: Value, params: usize) {
     }
     let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]});
     spec["matchConstraints"] = json!({"resourceRules": [rule]});
-    spec["paramKind"] = json!({"apiVersion": "v1", "kind": "ConfigMap"});
+    if spec["paramKind"].is_null() {
+        spec["paramKind"] = json!({"apiVersion": "v1", "kind": "ConfigMap"});
+    }
     make(cluster, &format!("{GROUP}/validatingadmissionpolicies"), &json!({"metadata": {"name": "p"}, "spec": spec}));
     let reference = json!({"namespace": "kube-public", "selector": {"matchLabels": {"is": "param"}}, "parameterNotFoundAction": "Deny"});
     let spec = json!({"policyName": "p", "validationActions": ["Deny"], "paramRef": reference});
@@ -70,14 +73,21 @@ fn a_policy_with_many_parameters_stops_when_the_time_is_up() {
     });
 }
 
+/// An author may bring that about, so it isn't passed over as one that is broken.
 #[test]
-fn a_webhook_cannot_answer_with_more_than_a_request_may_have() {
+fn a_webhook_that_answers_with_more_than_a_request_may_have_fails_the_write() {
     let cluster = Cluster::start();
     let address = outside::serve(cluster.dir.path(), |_, review| {
         let (request, many) = (&review["request"], vec![json!({"": 0}); 70_000]);
         let mut response = json!({"uid": request["uid"], "allowed": true});
         if request["name"] == "beside" {
             response["more"] = many.into();
+        } else if request["name"] == "long" {
+            response["more"] = "x".repeat(7 << 20).into();
+        } else if request["name"] == "deep" {
+            response["more"] = (0..130).fold(Value::Null, |inner, _| json!([inner]));
+        } else if request["name"] == "garbled" {
+            return json!({"@text": "{"});
         } else {
             let patch = json!([{"op": "add", "path": "/more", "value": many}]);
             (response["patchType"], response["patch"]) =
@@ -85,13 +95,14 @@ fn a_webhook_cannot_answer_with_more_than_a_request_may_have() {
         }
         json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "response": response})
     });
-    configure(&cluster, "mutatingwebhookconfigurations", "lavish.sea.example", address, "Fail");
-    for (name, why) in [("beside", "decoding the answer"), ("within", "the patch of admission webhook")] {
-        until(why, || {
-            let (_, told) = post(&cluster, &format!("{MAPS}?dryRun=All"), &json!({"metadata": {"name": name}}));
-            told["message"].as_str().is_some_and(|told| told.contains(why) && told.contains("objects and lists"))
-        });
+    configure(&cluster, "mutatingwebhookconfigurations", "lavish.sea.example", address, "Ignore");
+    let write = |name| post(&cluster, &format!("{MAPS}?dryRun=All"), &json!({"metadata": {"name": name}}));
+    for (name, why) in
+        [("beside", "objects and lists"), ("within", "the patch of"), ("long", "bytes"), ("deep", "recursion")]
+    {
+        until(name, || write(name).1["message"].to_string().contains(why));
     }
+    assert_eq!(write("garbled").0, StatusCode::CREATED);
 }
 
 #[test]
@@ -100,16 +111,71 @@ fn a_refusal_counts_though_it_repeats_the_largest_objects() {
     let address = outside::serve(cluster.dir.path(), |_, review| {
         let mut answer = review.clone();
         answer["response"] = json!({"uid": review["request"]["uid"], "allowed": false});
-        // As with an update, which has two.
+        // As with an update, which has two; and as Go writes it.
         answer["request"]["oldObject"] = review["request"]["object"].clone();
-        answer
+        json!({"@text": answer.to_string().replace('<', r"\u003c")})
     });
     configure(&cluster, "validatingwebhookconfigurations", "echo.sea.example", address, "Ignore");
     let owner = |number| json!({"apiVersion": "v1", "kind": "K", "name": "n", "uid": format!("{number}")});
-    let padded = json!({"metadata": {"name": "m", "ownerReferences": Value::from_iter((0..30_000).map(owner))}});
-    until("it was passed over", || {
-        post(&cluster, &format!("{MAPS}?dryRun=All"), &padded).1["message"].to_string().contains("denied the request")
-    });
+    let branched = json!({"metadata": {"name": "m", "ownerReferences": Value::from_iter((0..30_000).map(owner))}});
+    let escaped = json!({"metadata": {"name": "m"}, "data": {"a": "<".repeat(1_000_000)}});
+    for (what, padded) in [("many objects", branched), ("escapes", escaped)] {
+        until(what, || {
+            let (_, told) = post(&cluster, &format!("{MAPS}?dryRun=All"), &padded);
+            told["message"].to_string().contains("denied the request")
+        });
+    }
+}
+
+/// The answer to a JSON patch that sets one thing in the definition of boats.
+fn redefine(cluster: &Cluster, path: &str, value: Value) -> (StatusCode, Value) {
+    let (media, patch) = ("application/json-patch+json", json!([{"op": "add", "path": path, "value": value}]));
+    let boats = format!("{DEFINITIONS}/boats.sea.example");
+    call(cluster, Method::PATCH, &boats, &[("content-type", media)], patch.to_string().as_bytes())
+}
+
+/// Who may write parameters could else switch the policy off.
+#[test]
+fn parameters_that_are_too_large_stop_a_write_though_their_policy_fails_open() {
+    let cluster = Cluster::start();
+    make(&cluster, DEFINITIONS, &serde_norway::from_str(DEFINITION).expect("YAML"));
+    let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "spec": {"crew": []},
+        "metadata": {"generateName": "b", "labels": {"is": "param"}}});
+    (0..220).for_each(|_| make(&cluster, &BOATS.replace("default", "kube-public"), &boat));
+    let kind = json!({"apiVersion": "sea.example/v1", "kind": "Boat"});
+    demand(
+        &cluster,
+        json!({"paramKind": kind, "failurePolicy": "Ignore", "validations": [{"expression": "false"}]}),
+        0,
+    );
+    let write = || post(&cluster, &format!("{MAPS}?dryRun=All"), &json!({"metadata": {"name": "m"}})).1;
+    until("the policy doesn't count", || write()["code"] == 422);
+    let flag = json!({"type": "string", "default": "x".repeat(1_000_000)});
+    assert_eq!(redefine(&cluster, "/spec/versions/0/schema/openAPIV3Schema/properties/flag", flag).0, StatusCode::OK);
+    until("it was passed over", || write()["message"].to_string().contains("too large together"));
+}
+
+#[test]
+fn a_server_that_has_kept_too_much_of_definitions_takes_only_what_adds_nothing() {
+    let mut cluster = Cluster::start();
+    make(&cluster, DEFINITIONS, &serde_norway::from_str(DEFINITION).expect("YAML"));
+    cluster.config.definitions_bytes_max = 0;
+    cluster.restart();
+    let barges = serde_norway::from_str(&DEFINITION.replace("oat", "arge")).expect("YAML");
+    let elsewhere = json!({"metadata": {"name": "v1.air.example"}, "spec": {"group": "air.example", "version": "v1",
+        "groupPriorityMinimum": 1, "versionPriority": 1, "service": {"namespace": "default", "name": "air"}}});
+    for (status, told) in [
+        post(&cluster, DEFINITIONS, &barges),
+        post(&cluster, "/apis/apiregistration.k8s.io/v1/apiservices", &elsewhere),
+        redefine(&cluster, "/spec/versions/0/additionalPrinterColumns/0/description", "how many".into()),
+        redefine(&cluster, "/spec/names/categories", json!(["all"])),
+    ] {
+        assert!(status == 403 && told["message"].to_string().contains("--max-mib-for-definitions"), "{told}");
+    }
+    assert_eq!(redefine(&cluster, "/spec/versions/0/schema/openAPIV3Schema/title", "Boats".into()).0, StatusCode::OK);
+    let boats = |method| call(&cluster, method, &format!("{DEFINITIONS}/boats.sea.example"), &[], b"").0;
+    assert_eq!(boats(Method::DELETE), StatusCode::OK);
+    until("it doesn't go", || boats(Method::GET) == 404);
 }
 
 #[test]
