@@ -323,6 +323,14 @@ mod tests {
         assert_eq!(made(request, Some(&pod())).expect("valid")["exp"], NOW + MOUNTED_SECONDS);
     }
 
+    /// Pair by pair this would take minutes.
+    #[test]
+    fn of_many_audiences_those_that_were_meant_are_found_in_the_order_that_was_asked() {
+        let names = |numbers: &mut dyn Iterator<Item = u32>| Vec::from_iter(numbers.map(|number| number.to_string()));
+        let (wanted, meant) = (names(&mut (0..200_002).rev()), names(&mut (200_000..400_000)));
+        assert_eq!(among(&wanted, &meant), ["200001", "200000"]);
+    }
+
     #[test]
     fn who_signs_for_himself_alone_is_nobody() {
         assert_eq!(user(&json!({"sub": "system:admin", "kubernetes.io": {"namespace": "a"}})), None);
