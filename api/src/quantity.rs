@@ -210,8 +210,8 @@ fn interpret(suffix: &str) -> Result<(u32, i32, Format), QuantityError> {
     }
     let digits = suffix.strip_prefix(['e', 'E']).ok_or(QuantityError::Suffix)?;
     let exponent: i64 = digits.parse().map_err(|_| QuantityError::Suffix)?;
-    // Beyond these bounds every value is capped or rounds to a nano anyway.
-    Ok((0, exponent.clamp(-1000, 1000) as i32, Format::DecimalExponent))
+    // Go keeps its low 32 bits. Beyond the bounds no text has the digits to make up for it: the value is capped or rounds to a nano.
+    Ok((0, (exponent as i32).clamp(-(1 << 28), 1 << 28), Format::DecimalExponent))
 }
 
 /// The size in nanos, rounded up to a nano and capped.

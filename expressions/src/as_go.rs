@@ -4,6 +4,7 @@
 
 use std::ops::RangeInclusive;
 
+use api::quantity::{Format, Quantity};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -43,6 +44,8 @@ pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
             .iter()
             .try_fold(spans[0].clone(), |sum, span| sum + span.clone())
             .map_err(|error| error.to_string()),
+        ("isQuantity", [Cel::String(text)]) => Ok(plain_quantity(text).is_ok().into()),
+        ("quantity", [Cel::String(text)]) => plain_quantity(text).and_then(|plain| theirs(name, false, plain.into())),
         ("isInteger", [amount]) if theirs("asInteger", true, amount.clone()).is_err() => {
             theirs(name, true, amount.clone()).map(|_| false.into())
         }
@@ -99,6 +102,18 @@ pub(crate) fn within_range(made: Val<'_>) -> Made<'_> {
         }
         _ => Ok(made),
     }
+}
+
+/// A quantity in a form that the library can't get wrong. It refuses 40 digits, and overflows when it compares `1e200` with
+/// `1`. What is beyond 2^63 becomes 10^19.
+fn plain_quantity(text: &str) -> Result<String, String> {
+    if let Ok(whole) = text.parse::<i64>() {
+        return Ok(whole.to_string());
+    }
+    let amount = text.parse::<Quantity>().map_err(|error| error.to_string())?;
+    // Go itself caps those with a binary suffix.
+    let is_capped = amount.value().saturating_abs() == i64::MAX && amount.format() != Format::BinarySi;
+    Ok(if is_capped { format!("{}e19", amount.sign()) } else { amount.to_string() })
 }
 
 /// A time without those that end its fraction.

@@ -60,6 +60,15 @@ fn canonical_forms() {
     }
 }
 
+/// A policy must read what an operator in Go will.
+#[test]
+fn an_exponent_makes_up_for_any_number_of_digits_and_wraps_as_in_go() {
+    let zeros = "0".repeat(2000);
+    for text in [format!("0.{zeros}64e2011"), format!("64{zeros}e-1991"), "64e-4294967287".to_owned()] {
+        assert_eq!(canonical(&text), "64e9");
+    }
+}
+
 #[test]
 fn what_is_plain_is_printed_as_it_was_written() {
     let suffixes = DECIMAL.map(|(suffix, _)| suffix).into_iter().chain(BINARY.map(|(suffix, _)| suffix));
