@@ -17,7 +17,7 @@ use crate::http::{Body, Call, reply_outcome};
 use crate::read::{self, storage_status};
 use crate::router::Target;
 use crate::write::{Terms, overwrite};
-use crate::{admission, body};
+use crate::{admission, body, large};
 
 /// Times that a pod may change while it is evicted, as in Kubernetes.
 const TRIES_MAX: usize = 20;
@@ -56,6 +56,8 @@ async fn budgets(app: &App, pod: &Value) -> Result<Vec<Value>, Status> {
 
 async fn evict_once(app: &Arc<App>, call: &Call, target: &Target, options: &DeleteOptions) -> Result<(), Status> {
     let found = app.storage.get(&target.key()).await.map_err(storage_status)?.ok_or_else(|| target.not_found())?;
+    // Before a budget is charged: the writes that follow could else be refused their turn.
+    large::meet_tree(&found.value).await?;
     let pod = read::decode(target.resource, &found)?;
     admission::check_delete(app, &call.user, target, &pod)?;
     lifecycle::check_preconditions(target.resource, options, &pod)?;
