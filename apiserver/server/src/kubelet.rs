@@ -138,11 +138,13 @@ async fn place(app: &App, call: &Call, target: &Target) -> Result<Option<Place>,
     let pod = read::decode(target.resource, &found)?;
     let is_whole = target.sub.and_then(|sub| sub.subresource) == Some("portforward");
     let container = if is_whole { None } else { Some(container(&pod, call.query.filled("container"))?) };
-    let node_name = meta::text(&pod, "/spec/nodeName");
+    let node_name = meta::text(&pod, "/spec/nodeName").to_owned();
+    // No seat bounds how many such requests wait for the store, and a tree may be large.
+    drop(pod);
     if node_name.is_empty() {
         return Ok(None);
     }
-    Ok(Some(Place { agent: agent_of(app, node_name).await?, container }))
+    Ok(Some(Place { agent: agent_of(app, &node_name).await?, container }))
 }
 
 /// Where the agent of the node of that name answers.
