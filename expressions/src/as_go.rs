@@ -2,65 +2,98 @@
 //!
 //! Each was found by `apiserver/server/tests/upstream/{expressions,odd-expressions}.txt`.
 
-use std::ops::RangeInclusive;
+pub(crate) mod time;
 
 use api::quantity::{Format, Quantity};
-use jiff::fmt::temporal::DateTimeParser;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
 use kube_cel::cel::Value as Cel;
 use percent_encoding::percent_decode_str;
 
 use crate::functions::library;
 use crate::url::{self, Url};
 use crate::value::{Made, NO_OVERLOAD, Val};
-use crate::{duration, format, formatting, meter};
+use crate::{format, formatting, meter, pattern};
 
 const OVERFLOW: &str = "integer overflow";
-/// The years 1 to 9999, from 1970.
-const SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
+
+/// A value, or why there is none; `None` if the libraries are right.
+type Answer = Option<Result<Cel, String>>;
 
 /// `None` if the libraries are right.
 pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
-    let theirs = |name, is_method, arg: Cel| library(name, is_method, vec![arg]).map_err(|error| error.to_string());
-    let made: Result<Cel, String> = match (name, args) {
-        ("duration", [same @ Cel::Duration(_)])
-        | ("timestamp", [same @ Cel::Timestamp(_)])
-        | ("bytes", [same @ Cel::Bytes(_)]) => Ok(same.clone()),
-        ("int", [Cel::Timestamp(time)]) => Ok(time.timestamp().into()),
-        ("int", [Cel::Duration(span)]) => Ok(span.num_nanoseconds()?.into()),
-        ("string", [Cel::Duration(span)]) => Ok(format!("{}s", span.as_seconds_f64()).into()),
-        ("string", [Cel::Timestamp(time)]) => Ok(without_zeros(&time.to_rfc3339()).replace("+00:00", "Z").into()),
+    let optional = match (name, args) {
+        ("optional.ofNonZeroValue", [Cel::Timestamp(at)]) if at.timestamp() == *time::SECONDS.start() => None,
+        ("format.named", [format @ Cel::String(_)]) => {
+            function(name, format.clone()).ok().filter(|known| *known != Cel::Null)
+        }
+        ("validate", [named, Cel::String(text)]) => {
+            let faults = format::faults(meter::format_of(named)?.0, text);
+            (!faults.is_empty()).then(|| faults.into())
+        }
+        _ => {
+            let families = [time::call, of_numbers, of_texts, of_quantities, of_addresses, of_versions];
+            let made = families.iter().find_map(|family| family(name, args))?;
+            return Some(made.map(|made| Val::of_library(&made)));
+        }
+    };
+    Some(Ok(Val::optional(optional.as_ref().map(Val::of_library))))
+}
+
+/// The libraries' own answer.
+pub(crate) fn function(name: &str, arg: impl Into<Cel>) -> Result<Cel, String> {
+    library(name, false, vec![arg.into()]).map_err(|error| error.to_string())
+}
+
+fn method(name: &str, receiver: &Cel) -> Result<Cel, String> {
+    library(name, true, vec![receiver.clone()]).map_err(|error| error.to_string())
+}
+
+fn of_numbers(name: &str, args: &[Cel]) -> Answer {
+    let unconvertible = || Err(format!("type conversion error from 'string' to '{name}'"));
+    Some(match (name, args) {
         ("string", [Cel::Float(number)]) => Ok(formatting::shortest(*number).into()),
+        ("int", [Cel::Float(number)]) if !(0.0..i64::MAX as f64).contains(&number.abs()) => Err(OVERFLOW.to_owned()),
+        ("uint", [Cel::Float(number)]) if !(0.0..u64::MAX as f64).contains(number) => Err(OVERFLOW.to_owned()),
+        ("-_", [Cel::Int(i64::MIN)]) => Err(OVERFLOW.to_owned()),
+        ("uint", [Cel::String(text)]) if text.starts_with('+') => unconvertible(),
+        // What is infinite or no number must say so.
+        ("double", [Cel::String(text)])
+            if !text.parse().is_ok_and(f64::is_finite) && !pattern::is_like(text, "(?i:[+-]?inf(inity)?|nan)") =>
+        {
+            unconvertible()
+        }
+        // The sum of nothing is a zero of the elements' type, which isn't known here: it takes that of what it meets.
+        (_, [Cel::Int(0), other]) if name.starts_with('_') => {
+            library(name, false, vec![zero_like(other)?, other.clone()]).map_err(|error| error.to_string())
+        }
+        (_, [other, Cel::Int(0)]) if name.starts_with('_') => {
+            library(name, false, vec![other.clone(), zero_like(other)?]).map_err(|error| error.to_string())
+        }
+        _ => return None,
+    })
+}
+
+fn zero_like(value: &Cel) -> Option<Cel> {
+    match value {
+        Cel::Float(_) => Some(Cel::Float(0.0)),
+        Cel::UInt(_) => Some(Cel::UInt(0)),
+        Cel::Duration(_) | Cel::Timestamp(_) => time::span(jiff::SignedDuration::ZERO),
+        _ => None,
+    }
+}
+
+fn of_texts(name: &str, args: &[Cel]) -> Answer {
+    Some(match (name, args) {
+        ("bytes", [same @ Cel::Bytes(_)]) => Ok(same.clone()),
         ("string", [Cel::Bytes(bytes)]) if str::from_utf8(bytes).is_err() => {
             Err("invalid UTF-8 in bytes, cannot convert to string".to_owned())
         }
-        ("int", [Cel::Float(number)]) if number.abs() >= i64::MAX as f64 => Err(OVERFLOW.to_owned()),
-        ("-_", [Cel::Int(i64::MIN)]) => Err(OVERFLOW.to_owned()),
-        ("_+_", [span @ Cel::Duration(_), time @ Cel::Timestamp(_)]) => {
-            (time.clone() + span.clone()).map_err(|error| error.to_string())
+        ("split", [Cel::String(text), Cel::String(by)]) if by.is_empty() => Ok(letters(text, -1)),
+        ("split", [Cel::String(text), Cel::String(by), Cel::Int(most)]) if by.is_empty() => Ok(letters(text, *most)),
+        ("replace", [Cel::String(text), Cel::String(old), Cel::String(new), Cel::Int(..0)]) => {
+            Ok(text.replace(old.as_str(), new).into())
         }
-        ("sum", [Cel::List(spans)]) if matches!(spans.first(), Some(Cel::Duration(_))) => spans[1..]
-            .iter()
-            .try_fold(spans[0].clone(), |sum, span| sum + span.clone())
-            .map_err(|error| error.to_string()),
-        ("isQuantity", [Cel::String(text)]) => Ok(plain_quantity(text).is_ok().into()),
-        ("quantity", [Cel::String(text)]) => plain_quantity(text).and_then(|plain| theirs(name, false, plain.into())),
-        ("isInteger", [amount]) if theirs("asInteger", true, amount.clone()).is_err() => {
-            theirs(name, true, amount.clone()).map(|_| false.into())
-        }
-        ("optional.ofNonZeroValue", [Cel::Timestamp(time)]) if time.timestamp() == *SECONDS.start() => {
-            return Some(Ok(Val::optional(None)));
-        }
-        ("timestamp", [Cel::Int(seconds)]) => {
-            theirs(name, false, Timestamp::from_second(*seconds).ok()?.to_string().into())
-        }
-        (_, [Cel::Timestamp(time), zone @ ..]) if name.starts_with("get") => {
-            let time = Timestamp::from_millisecond(time.timestamp_millis()).ok()?;
-            self::zone(zone).and_then(|zone| part(name, &time.to_zoned(zone)))
-        }
-        ("split", [Cel::String(text), Cel::String(by)]) if by.is_empty() => {
-            Ok(text.chars().map(String::from).collect::<Vec<_>>().into())
+        ("join", [Cel::List(texts), ..]) if !texts.iter().all(|text| matches!(text, Cel::String(_))) => {
+            Err(NO_OVERLOAD.to_owned())
         }
         ("indexOf" | "lastIndexOf", [_, Cel::String(part), from @ Cel::Int(_)]) if part.is_empty() => Ok(from.clone()),
         ("indexOf" | "lastIndexOf", [_, _, Cel::Int(from @ ..0)]) => Err(format!("index out of range: {from}")),
@@ -68,19 +101,59 @@ pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
             Ok(Cel::Int(-1))
         }
         ("lists.range", [Cel::Int(..0)]) => Ok(Vec::<Cel>::new().into()),
-        ("format.named", [format @ Cel::String(_)]) => {
-            let known = theirs(name, false, format.clone()).ok().filter(|known| *known != Cel::Null);
-            return Some(Ok(Val::optional(known.map(Val::Plain))));
+        _ => return None,
+    })
+}
+
+/// A text in so many parts at most, or in any number if that is negative. All but the last are one character.
+fn letters(text: &str, most: i64) -> Cel {
+    let starts: Vec<_> = text.char_indices().map(|(at, _)| at).take(most.try_into().unwrap_or(usize::MAX)).collect();
+    let ends = starts.iter().skip(1).copied().chain([text.len()]);
+    starts.iter().zip(ends).map(|(&start, end)| &text[start..end]).collect::<Vec<_>>().into()
+}
+
+fn of_quantities(name: &str, args: &[Cel]) -> Answer {
+    Some(match (name, args) {
+        ("isQuantity", [Cel::String(text)]) => Ok(plain_quantity(text).is_ok().into()),
+        ("quantity", [Cel::String(text)]) => plain_quantity(text).and_then(|plain| function(name, plain)),
+        ("isInteger", [amount]) if method("asInteger", amount).is_err() => method(name, amount).map(|_| false.into()),
+        ("asApproximateFloat", [amount]) => {
+            let Ok(Cel::Float(near)) = method(name, amount) else { return None };
+            // Go multiplies the digits as they were written, which for a fraction are mostly thousandths: 300 × 0.001 is 0.3, and
+            // the library's 3 × 0.1 is more.
+            let by_millis = (near * 1e3).round() * 1e-3;
+            let is_of_millis = near.fract() != 0.0 && (by_millis / near - 1.0).abs() <= 4.0 * f64::EPSILON;
+            Ok(Cel::Float(if is_of_millis { by_millis } else { near }))
         }
-        ("validate", [named, Cel::String(text)]) => {
-            let faults = format::faults(meter::format_of(named)?.0, text);
-            return Some(Ok(Val::optional((!faults.is_empty()).then(|| Val::of_library(&faults.into())))));
+        _ => return None,
+    })
+}
+
+/// A quantity in a form that the library can't get wrong. It refuses 40 digits, and overflows when it compares `1e200` with
+/// `1`. So 10^28 is the most, of which it can still count the nanos.
+fn plain_quantity(text: &str) -> Result<String, String> {
+    if let Ok(whole) = text.parse::<i64>() {
+        return Ok(whole.to_string());
+    }
+    let amount = text.parse::<Quantity>().map_err(|error| error.to_string())?;
+    // Go itself caps those with a binary suffix.
+    let is_capped = amount.value().saturating_abs() == i64::MAX && amount.format() != Format::BinarySi;
+    if !is_capped {
+        return Ok(amount.to_string());
+    }
+    match function("quantity", text).and_then(|theirs| method("asApproximateFloat", &theirs)) {
+        Ok(Cel::Float(near)) if (9e18..1e28).contains(&near.abs()) => Ok(text.to_owned()),
+        _ => Ok(format!("{}e28", amount.sign())),
+    }
+}
+
+fn of_addresses(name: &str, args: &[Cel]) -> Answer {
+    let is_padded = |cidr: &str| cidr.split_once("/0").is_some_and(|(_, rest)| !rest.is_empty());
+    Some(match (name, args) {
+        ("isCIDR", [Cel::String(text)]) if is_padded(text) => Ok(false.into()),
+        ("cidr" | "containsCIDR", [.., Cel::String(text)]) if is_padded(text) => {
+            Err(format!("network address parse error during conversion from string: {text:.256}"))
         }
-        ("semver" | "isSemver", [Cel::String(text), Cel::Bool(true)]) => theirs(name, false, completed(text).into()),
-        ("duration", [Cel::String(text)]) => match duration::of_go(text) {
-            Some(span) => theirs(name, false, format!("{}ns", span.as_nanos()).into()),
-            None => Err("type conversion error from 'string' to 'google.protobuf.Duration'".to_owned()),
-        },
         // A URL is its text: the library's is the WHATWG's, which mends and completes what Go's leaves alone.
         ("isURL", [Cel::String(text)]) => Ok(url::is_of_request(text).into()),
         ("url", [Cel::String(text)]) if url::is_of_request(text) => url::parse(text).map(|_| args[0].clone()),
@@ -89,49 +162,7 @@ pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
             url::parse(text).map(|url| of_url(name, &url))
         }
         _ => return None,
-    };
-    Some(made.map(|made| Val::of_library(&made)))
-}
-
-/// An error for a time or a duration that Go's types can't hold.
-pub(crate) fn within_range(made: Val<'_>) -> Made<'_> {
-    match &made {
-        Val::Plain(Cel::Duration(span)) if span.num_nanoseconds().is_none() => Err(OVERFLOW.to_owned()),
-        Val::Plain(Cel::Timestamp(time)) if !SECONDS.contains(&time.timestamp()) => {
-            Err("timestamp overflow".to_owned())
-        }
-        _ => Ok(made),
-    }
-}
-
-/// A quantity in a form that the library can't get wrong. It refuses 40 digits, and overflows when it compares `1e200` with
-/// `1`. What is beyond 2^63 becomes 10^19.
-fn plain_quantity(text: &str) -> Result<String, String> {
-    if let Ok(whole) = text.parse::<i64>() {
-        return Ok(whole.to_string());
-    }
-    let amount = text.parse::<Quantity>().map_err(|error| error.to_string())?;
-    // Go itself caps those with a binary suffix.
-    let is_capped = amount.value().saturating_abs() == i64::MAX && amount.format() != Format::BinarySi;
-    Ok(if is_capped { format!("{}e19", amount.sign()) } else { amount.to_string() })
-}
-
-/// A time without those that end its fraction.
-fn without_zeros(time: &str) -> String {
-    let Some(zone) = time.rfind(['+', '-']).filter(|_| time.contains('.')) else { return time.to_owned() };
-    [time[..zone].trim_end_matches('0'), &time[zone..]].concat()
-}
-
-/// A version without its `v` and zeros before its numbers, and with three of these.
-fn completed(version: &str) -> String {
-    let plain = |part: &str| match part.trim_start_matches('0') {
-        rest if part.len() > 1 && !rest.starts_with(|c: char| c.is_ascii_digit()) => format!("0{rest}"),
-        rest if part.len() > 1 => rest.to_owned(),
-        _ => part.to_owned(),
-    };
-    let mut parts: Vec<_> = version.strip_prefix('v').unwrap_or(version).splitn(3, '.').map(plain).collect();
-    parts.resize(3, "0".to_owned());
-    parts.join(".")
+    })
 }
 
 fn of_url(function: &str, url: &Url<'_>) -> Cel {
@@ -147,32 +178,28 @@ fn of_url(function: &str, url: &Url<'_>) -> Cel {
     }
 }
 
-/// By its name or its offset.
-fn zone(given: &[Cel]) -> Result<TimeZone, String> {
-    match given {
-        [] => Ok(TimeZone::UTC),
-        [Cel::String(name)] if name.is_empty() => Ok(TimeZone::UTC),
-        [Cel::String(offset)] if offset.starts_with(|c: char| c.is_ascii_digit()) => {
-            zone(&[format!("+{offset}").into()])
-        }
-        [Cel::String(name)] => DateTimeParser::new().parse_time_zone(name.as_str()).map_err(|error| error.to_string()),
-        _ => Err(NO_OVERLOAD.to_owned()),
-    }
+fn of_versions(name: &str, args: &[Cel]) -> Answer {
+    let version = match (name, args) {
+        ("semver" | "isSemver", [Cel::String(text)] | [Cel::String(text), Cel::Bool(false)]) => text.to_string(),
+        ("semver" | "isSemver", [Cel::String(text), Cel::Bool(true)]) => completed(text),
+        _ => return None,
+    };
+    let made = function(name, version.as_str());
+    // The library orders by what is said of the build too, against §10 of Semantic Versioning.
+    Some(match version.split_once('+') {
+        Some((bare, _)) if name == "semver" => made.and(function(name, bare)),
+        _ => made,
+    })
 }
 
-/// All but the date count from 0.
-fn part(name: &str, time: &Zoned) -> Result<Cel, String> {
-    Ok(Cel::Int(match name {
-        "getFullYear" => time.year().into(),
-        "getMonth" => (time.month() - 1).into(),
-        "getDate" => time.day().into(),
-        "getDayOfMonth" => (time.day() - 1).into(),
-        "getDayOfWeek" => time.weekday().to_sunday_zero_offset().into(),
-        "getDayOfYear" => (time.day_of_year() - 1).into(),
-        "getHours" => time.hour().into(),
-        "getMinutes" => time.minute().into(),
-        "getSeconds" => time.second().into(),
-        "getMilliseconds" => time.millisecond().into(),
-        _ => return Err(NO_OVERLOAD.to_owned()),
-    }))
+/// A version without its `v` and zeros before its numbers, and with three of these.
+fn completed(version: &str) -> String {
+    let plain = |part: &str| match part.trim_start_matches('0') {
+        rest if part.len() > 1 && !rest.starts_with(|c: char| c.is_ascii_digit()) => format!("0{rest}"),
+        rest if part.len() > 1 => rest.to_owned(),
+        _ => part.to_owned(),
+    };
+    let mut parts: Vec<_> = version.strip_prefix('v').unwrap_or(version).splitn(3, '.').map(plain).collect();
+    parts.resize(3, "0".to_owned());
+    parts.join(".")
 }

@@ -43,7 +43,9 @@ pub(crate) fn parse(text: &str) -> Option<SignedDuration> {
             continue;
         };
         let whole = if whole.is_empty() { 0 } else { each.checked_mul(whole.parse().ok()?)? };
-        let fraction = (fraction.parse().unwrap_or(0.0) * *each as f64).round() as i64;
+        // As Go reckons: the digits that fit, times what the last of them is worth, cut off.
+        let digits = fraction.get(1..fraction.len().min(19)).unwrap_or("");
+        let fraction = (digits.parse().unwrap_or(0.0) * (*each as f64 / 10_f64.powi(digits.len() as i32))) as i64;
         sum = Some(whole.checked_add(fraction)?.checked_add(sum.unwrap_or(0))?);
     }
     sum.map(|sum| SignedDuration::from_nanos(if is_go && text.starts_with('-') { -sum } else { sum }))

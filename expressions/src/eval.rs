@@ -4,6 +4,7 @@
 //! that is taken. What is constant is made beforehand there, and costs nothing. Source: cel-go `interpreter/{planner,decorators}.go`.
 
 use std::collections::{BTreeMap, HashMap};
+use std::mem::discriminant;
 use std::rc::Rc;
 
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedEntryExpr, ListExpr, SelectExpr};
@@ -359,7 +360,10 @@ impl<'a> Scope<'a> {
                 let first = keyed.first().map(|(key, _)| Val::of_library(key));
                 // The keys are gathered by a loop.
                 self.meter.charge(3 + keyed.len() * (2 + LIST) + meter::sorted(keyed.len(), first.as_ref()))?;
-                if keyed.iter().any(|(key, _)| key.partial_cmp(&keyed[0].0).is_none()) {
+                // Numbers of mixed types have no total order, and a sort may panic without one.
+                let is_ordered =
+                    |one, other| discriminant(one) == discriminant(other) && Cel::partial_cmp(one, other).is_some();
+                if !keyed.iter().all(|(key, _)| is_ordered(key, &keyed[0].0)) {
                     return Err(NO_OVERLOAD.to_owned());
                 }
                 keyed.sort_by(|(one, _), (other, _)| Cel::partial_cmp(one, other).unwrap_or(std::cmp::Ordering::Equal));

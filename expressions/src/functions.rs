@@ -159,7 +159,7 @@ impl Meter {
             ("format", [template, values]) if values.type_name() == "list" => {
                 Val::plain(self.formatted(template.as_str().ok_or(NO_OVERLOAD)?, values)?)
             }
-            _ => as_go::within_range(self.by_library(name, is_method, &args)?)?,
+            _ => as_go::time::within_range(self.by_library(name, is_method, &args)?)?,
         })
     }
 

@@ -1,6 +1,6 @@
 //! Regular expressions as Go reads them.
 //!
-//! RE2 takes for letters what Rust's syntax refuses or gives a meaning, and its `\w`, `\d` and `\s` are ASCII.
+//! RE2 takes for letters what Rust's syntax refuses or gives a meaning, and its `\w`, `\d`, `\s` and `\b` are ASCII.
 //! Source: `regexp/syntax`.
 
 mod search;
@@ -156,7 +156,10 @@ fn translated(pattern: &str) -> String {
     while !rest.is_empty() {
         if let Some(class) = rest.strip_prefix('[') {
             rest = self::class(class, &mut out);
-        } else if let Some((_, group)) = rest.strip_prefix("(?P<").and_then(|named| named.split_once('>')) {
+        } else if let Some(edge) = [r"\b", r"\B"].into_iter().find(|edge| rest.starts_with(edge)) {
+            out.push_str(&format!("(?-u:{edge})"));
+            rest = &rest[edge.len()..];
+        } else if let Some(group) = behind_name(rest) {
             // Go lets groups share a name, and nobody asks for one.
             out.push('(');
             rest = group;
@@ -170,6 +173,13 @@ fn translated(pattern: &str) -> String {
         }
     }
     out
+}
+
+/// What follows `(?P<name>` or `(?<name>`, if a pattern begins so.
+fn behind_name(pattern: &str) -> Option<&str> {
+    let named = pattern.strip_prefix("(?P<").or(pattern.strip_prefix("(?<"))?;
+    let behind = named.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+    behind.strip_prefix('>').filter(|_| behind.len() < named.len())
 }
 
 /// What matches a character and nothing else.

@@ -80,7 +80,10 @@ fn nonsense_is_refused_in_few_words() {
 
 #[test]
 fn what_overflows_in_a_library_is_an_error() {
-    for rule in ["[9223372036854775807, 1].sum()", "quantity('9e36').add(quantity('1n'))"] {
+    for rule in [
+        "[9223372036854775807, 1].sum()",
+        "[quantity('9e27')].map(q, q.add(q).add(q).add(q).add(q)).map(q, q.add(q).add(q).add(q).add(quantity('1n')))",
+    ] {
         assert!(Scope::default().run(rule).is_err(), "{rule}");
     }
 }

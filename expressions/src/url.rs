@@ -3,6 +3,7 @@
 //! Source: `net/url` Parse.
 
 use std::collections::HashMap;
+use std::net::Ipv6Addr;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
@@ -35,7 +36,7 @@ impl Url<'_> {
     /// Those of its host; an address of IPv6 without its brackets.
     pub(crate) fn name_and_port(&self) -> (&str, &str) {
         let (name, port) = self.host.rsplit_once(':').filter(|_| !self.host.ends_with(']')).unwrap_or((self.host, ""));
-        (name.trim_start_matches('[').trim_end_matches(']'), port)
+        (name.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(name), port)
     }
 
     /// Its path as it was written, if that needs no more escapes.
@@ -78,12 +79,12 @@ pub fn parse(text: &str) -> Result<Url<'_>, String> {
     }
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (scheme, rest) = rest.split_once(':').filter(|(scheme, _)| is_scheme(scheme)).unwrap_or(("", rest));
-    let authority = rest.strip_prefix("//").and_then(|rest| rest.split('/').next()).unwrap_or("");
+    let behind = rest.strip_prefix("//").filter(|behind| !scheme.is_empty() || !behind.starts_with('/'));
+    let authority = behind.and_then(|behind| behind.split('/').next()).unwrap_or("");
     let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
-    if let Some((_, port)) = host.rsplit_once(':').filter(|_| !host.ends_with(']'))
-        && !port.bytes().all(|byte| byte.is_ascii_digit())
-    {
-        return Err(format!("invalid port \":{port}\" after host"));
+    let port = port_of(host)?;
+    if !port.strip_prefix(':').map_or(port.is_empty(), |port| port.bytes().all(|byte| byte.is_ascii_digit())) {
+        return Err(format!("invalid port {port:?} after host"));
     }
     if let Some(stray) = host.matches([' ', '\\', '^', '`', '{', '|', '}']).next() {
         return Err(format!("invalid character {stray:?} in host name"));
@@ -100,12 +101,20 @@ pub fn parse(text: &str) -> Result<Url<'_>, String> {
     if let Some(escape) = bad_escape(rest).filter(|_| rest.starts_with('/')) {
         return Err(format!("invalid URL escape \"%{escape:.2}\""));
     }
-    let path = match rest.strip_prefix("//") {
+    let path = match behind {
         Some(behind) => &behind[authority.len()..],
         None if scheme.is_empty() || rest.starts_with('/') => rest,
         None => "",
     };
     Ok(Url { scheme, user, host, path, query, fragment })
+}
+
+/// What follows the name of a host, or its address, which stands in brackets if and only if it is of IPv6.
+fn port_of(host: &str) -> Result<&str, String> {
+    let Some(bracketed) = host.strip_prefix('[') else { return Ok(host.rfind(':').map_or("", |at| &host[at..])) };
+    let (address, port) = bracketed.rsplit_once(']').ok_or("missing ']' in host")?;
+    let address = address.split_once("%25").map_or(address, |(address, _zone)| address);
+    address.parse::<Ipv6Addr>().map(|_| port).map_err(|_| "invalid IP-literal".to_owned())
 }
 
 /// What follows the first percent sign that no byte follows.

@@ -10,8 +10,8 @@ use base64::engine::general_purpose::STANDARD;
 use kube_cel::cel::objects::{Key, OptionalValue, Value as Cel};
 use serde_json::Value;
 
-use crate::functions;
 use crate::schema::member;
+use crate::{as_go, duration};
 
 /// A value, or why there is none.
 pub type Made<'a> = Result<Val<'a>, String>;
@@ -78,7 +78,7 @@ impl<'a> Val<'a> {
     /// # Errors
     /// Why the text is no such thing.
     pub fn read(function: &str, text: &str) -> Made<'a> {
-        functions::library(function, false, vec![text.into()]).map(Self::Plain).map_err(|error| error.to_string())
+        as_go::call(function, &[text.into()]).unwrap_or_else(|| as_go::function(function, text).map(Self::Plain))
     }
 
     /// A part of an object; `schema` is null if it has none.
@@ -210,6 +210,18 @@ impl<'a> Val<'a> {
         }
     }
 
+    /// The keys that a number is equal to, whatever its type.
+    fn whole_keys(&self) -> impl Iterator<Item = Key> {
+        let whole = match *self {
+            Self::Plain(Cel::Int(whole)) => Some(whole.into()),
+            Self::Plain(Cel::UInt(whole)) => Some(whole.into()),
+            Self::Plain(Cel::Float(number)) => (number.fract() == 0.0).then_some(number as i128),
+            _ => None,
+        };
+        let keys = |whole: i128| [whole.try_into().map(Key::Int), whole.try_into().map(Key::Uint)];
+        whole.into_iter().flat_map(keys).flatten()
+    }
+
     /// What stands at an index or under a key.
     pub(crate) fn at(&self, key: &Self) -> Option<Self> {
         match (self, key) {
@@ -221,7 +233,9 @@ impl<'a> Val<'a> {
                 let name = key.as_str()?;
                 Some(Self::of(value.get(name)?, member(schema, name).unwrap_or(&Value::Null)))
             }
-            (Self::Map(map), key) => map.get(&key.key().ok()?).cloned(),
+            (Self::Map(map), key) => {
+                key.key().ok().into_iter().chain(key.whole_keys()).find_map(|key| map.get(&key)).cloned()
+            }
             (Self::Domains(map), key) => {
                 Some(map.get(&key.key().ok()?).cloned().unwrap_or_else(|| Self::Map(Rc::default())))
             }
@@ -242,14 +256,13 @@ impl<'a> Val<'a> {
 }
 
 fn formatted(format: &str, text: &str) -> Option<Cel> {
-    let read = |function, text: &str| functions::library(function, false, vec![text.into()]).ok();
     match format {
         "byte" => STANDARD.decode(text).ok().map(|bytes| Cel::Bytes(bytes.into())),
         // It is parsed for each read, which costs one; and `0s0s0s…` is a duration.
         _ if text.len() > 256 => None,
-        "duration" => read("duration", &format!("{}ns", crate::duration::parse(text)?.as_nanos())),
-        "date-time" => read("timestamp", text),
-        "date" => read("timestamp", &format!("{text}T00:00:00Z")),
+        "duration" => as_go::time::span(duration::parse(text)?),
+        "date-time" => as_go::function("timestamp", text).ok(),
+        "date" => as_go::function("timestamp", format!("{text}T00:00:00Z")).ok(),
         _ => None,
     }
 }

@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn it_finds_what_the_library_finds() {
-        let parts = ["", "a", "a*", "b+?", "(a|ab)", "(|a)*", "[^a]{1,2}", "(é|b|ba)?", "^", "$", r"\b", "(?m:^)", "."];
+        let parts =
+            ["", "a", "a*", "b+?", "(a|ab)", "(|a)*", "[^a]{1,2}", "(é|b|ba)?", "^", "$", r"(?-u:\b)", "(?m:^)", "."];
         let texts = ["", "a", "b", "ab", "aab", "baba", "éa", "aéébb", "a b\nab", "\n€a"];
         for pattern in
             parts.iter().flat_map(|one| parts.map(|other| [format!("{one}{other}"), format!("{one}|{other}")]))
