@@ -163,21 +163,25 @@ fn field(text: &str, least: u32, most: u32, names: &[&str]) -> Result<Field, Str
 }
 
 fn range(part: &str, least: u32, most: u32, names: &[&str]) -> Result<Field, String> {
+    let digits = |text: &str| -> Result<u32, String> {
+        text.parse()
+            .map_err(|_| format!("failed to parse int from {text}: strconv.Atoi: parsing {text:?}: invalid syntax"))
+    };
     let number = |text: &str| -> Result<u32, String> {
         let named = names.iter().position(|name| text.eq_ignore_ascii_case(name));
         let named = named.and_then(|at| u32::try_from(at).ok()).map(|at| at + least);
-        let bad = |_| format!("failed to parse int from {text}: strconv.Atoi: parsing {text:?}: invalid syntax");
-        named.map_or_else(|| text.parse().map_err(bad), Ok)
+        named.map_or_else(|| digits(text), Ok)
     };
     let (span, step) = part.split_once('/').map_or((part, None), |(span, step)| (span, Some(step)));
     if step.is_some_and(|step| step.contains('/')) {
         return Err(format!("too many slashes: {part}"));
     }
-    let step_number = number(step.unwrap_or("1"))?;
+    let step_number = digits(step.unwrap_or("1"))?;
     if step_number == 0 {
         return Err(format!("step of range should be a positive number: {part}"));
     }
-    let is_any = matches!(span, "*" | "?");
+    // What follows a star and a dash isn't looked at there.
+    let is_any = matches!(span.split('-').next(), Some("*" | "?"));
     let (first, last) = if is_any {
         (least, most)
     } else {

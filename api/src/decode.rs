@@ -268,13 +268,15 @@ impl Walker {
                 dropped.push(name.clone());
                 continue;
             };
+            if !value.is_null() {
+                self.path.push(Step::Field(field.name));
+                self.shape(ty, field.shape, value)?;
+                self.path.pop();
+            }
+            // Go's zero time has become null by now.
             if value.is_null() && field.shape != Shape::One(Element::Json) {
                 dropped.push(name.clone());
-                continue;
             }
-            self.path.push(Step::Field(field.name));
-            self.shape(ty, field.shape, value)?;
-            self.path.pop();
         }
         for name in &dropped {
             map.remove(name);
@@ -396,7 +398,7 @@ impl Walker {
             return Ok(());
         }
         let text = match &*value {
-            Value::String(text) => text.trim_matches(' ').to_owned(),
+            Value::String(text) => text.trim_matches(|c: char| c.is_whitespace() && !c.is_ascii_control()).to_owned(),
             Value::Number(number) => number.to_string(),
             _ => String::new(),
         };
@@ -415,9 +417,17 @@ impl Walker {
             return Ok(());
         }
         let Value::String(text) = &*value else { return Err(self.mismatch(owner, value, "string")) };
-        let parsed = time::parse(text).ok().and_then(|(seconds, nanos)| {
-            if micro { time::format_micros(seconds, nanos) } else { time::format_seconds(seconds) }
-        });
+        let parsed = time::parse(text).ok();
+        if parsed == Some((time::ZERO_SECONDS, 0)) {
+            *value = Value::Null;
+            return Ok(());
+        }
+        let parsed =
+            parsed.and_then(
+                |(seconds, nanos)| {
+                    if micro { time::format_micros(seconds, nanos) } else { time::format_seconds(seconds) }
+                },
+            );
         match parsed {
             Some(canonical) => {
                 *value = canonical.into();

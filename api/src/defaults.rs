@@ -6,6 +6,7 @@
 //! as the schema's [`Presence`] says, whatever their author wrote.
 //! Source: Kubernetes' `pkg/apis/*/*/defaults.go`.
 
+mod image;
 mod pod;
 mod rare;
 #[cfg(test)]

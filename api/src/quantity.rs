@@ -109,6 +109,18 @@ impl Quantity {
         self.nanos == 0
     }
 
+    /// Whether it has no fraction.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.nanos % NANO == 0
+    }
+
+    /// How many times another it is, roughly.
+    #[must_use]
+    pub fn ratio_to(&self, other: &Self) -> f64 {
+        self.nanos as f64 / other.nanos as f64
+    }
+
     /// -1, 0 or 1.
     #[must_use]
     pub fn sign(&self) -> i32 {

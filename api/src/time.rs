@@ -7,6 +7,9 @@ use jiff::Timestamp;
 /// In seconds since 1970. RFC 3339 can't write what lies before, though a zone may lead there.
 const YEAR_ZERO: i64 = -62_167_219_200;
 
+/// Go's zero time, in seconds since 1970. Kubernetes takes it for none.
+pub const ZERO_SECONDS: i64 = -62_135_596_800;
+
 /// Why a text is no time; the message is Go's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("parsing time {0:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {0:?} as \"2006\"")]
@@ -27,10 +30,17 @@ pub fn parse(text: &str) -> Result<(i64, i32), TimeError> {
     let fraction = zone.strip_prefix(b".").map_or(0, |rest| rest.iter().take_while(|b| b.is_ascii_digit()).count() + 1);
     let zone = zone.get(fraction..).unwrap_or_default();
     let zoned = zone == b"Z" || (zone.len() == 6 && matches!(zone[0], b'+' | b'-') && zone[3] == b':');
-    if !framed || !zoned || fraction == 1 {
+    // Go knows no leap second, and no zone that is more than a day away.
+    if !framed || !zoned || fraction == 1 || bytes[17] > b'5' || zone.get(1..3) > Some(b"24") {
         return Err(error());
     }
-    let at: Timestamp = text.parse().map_err(|_| error())?;
+    // Go passes over what is less than a nanosecond.
+    let at = if fraction > 10 {
+        [&text[..frame.len() + 10], &text[frame.len() + fraction..]].concat().parse()
+    } else {
+        text.parse()
+    };
+    let at: Timestamp = at.map_err(|_| error())?;
     let nanos = at.as_nanosecond();
     let seconds = i64::try_from(nanos.div_euclid(1_000_000_000)).map_err(|_| error())?;
     let below = i32::try_from(nanos.rem_euclid(1_000_000_000)).map_err(|_| error())?;

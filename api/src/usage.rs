@@ -324,7 +324,7 @@ pub fn is_in_scope(quota: &Value, kind: Kind<'_>, object: &Value) -> bool {
 
 /// Whether an expression of a scope selector holds of a class; that is empty if there is none.
 fn selects(operator: &str, values: &[Value], class: &str) -> bool {
-    let is_listed = values.iter().any(|value| value == class);
+    let is_listed = !class.is_empty() && values.iter().any(|value| value == class);
     match operator {
         "In" => is_listed,
         "NotIn" => !is_listed,

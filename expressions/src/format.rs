@@ -1,6 +1,7 @@
 //! Formats of strings, as lax and as strict as Kubernetes has them. Source: kube-openapi `pkg/validation/strfmt`.
 
 use std::net::Ipv6Addr;
+use std::sync::LazyLock;
 
 use api::names;
 
@@ -49,7 +50,7 @@ pub fn test(format: &str) -> Option<fn(&str) -> bool> {
         "uuid4" => |text| is_uuid(text, ".{12}4...[89abAB].*"),
         "uuid5" => |text| is_uuid(text, ".{12}5...[89abAB].*"),
         "mac" => is_mac,
-        "email" => |text| is_like(text.trim(), r#"(.*<)?([^@\s()<>\[\]:;,"\\]+|".+")@[^@\s/:]+( +\(.*\))?"#),
+        "email" => is_email,
         "uri" => url::is_of_request,
         "hexcolor" => |text| is_like(text, "#?([0-9a-fA-F]{3}){1,2}"),
         "rgbcolor" => is_color,
@@ -121,6 +122,16 @@ fn is_isbn10(text: &str) -> bool {
 fn is_isbn13(text: &str) -> bool {
     let number = text.replace([' ', '-'], "");
     is_like(&number, r"\d{13}") && checksum(&number, |digit, place| digit * (1 + place % 2 * 2)).is_multiple_of(10)
+}
+
+/// One address, perhaps with a name before it or a comment behind it. Source: RFC 5322 §3.4.
+fn is_email(text: &str) -> bool {
+    const ATOM: &str = r#"[^\x00-\x20\x7f@()<>\[\]:;,."\\]+"#;
+    static MAILBOX: LazyLock<String> = LazyLock::new(|| {
+        let address = format!(r#"({ATOM}(\.{ATOM})*|".+")@({ATOM}(\.{ATOM})*|\[[0-9a-fA-F.:]+\])"#);
+        format!(r#"[ \t]*({address}|([^<>@,"]|".*")*<{address}>)[ \t]*(\(.*\)[ \t]*)?"#)
+    });
+    is_like(text, &MAILBOX)
 }
 
 /// Luhn's check; who issued it isn't looked at.

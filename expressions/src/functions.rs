@@ -79,6 +79,9 @@ pub(crate) fn library(name: &str, is_method: bool, args: Vec<Cel>) -> Result<Cel
 
 impl Meter {
     pub(crate) fn apply<'a>(&mut self, name: &str, is_method: bool, mut args: Vec<Val<'a>>) -> Made<'a> {
+        if let Some(format) = args.iter().find_map(Val::unread_format) {
+            return Err(format!("Invalid {format} formatted string"));
+        }
         if let [text, other] = &args[..]
             && let Some((text, other)) = text.as_str().zip(other.as_str())
         {

@@ -79,6 +79,9 @@ pub fn parse(text: &str) -> Result<Url<'_>, String> {
     }
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (scheme, rest) = rest.split_once(':').filter(|(scheme, _)| is_scheme(scheme)).unwrap_or(("", rest));
+    if scheme.is_empty() && rest.split('/').next().is_some_and(|first| first.contains(':')) {
+        return Err("first path segment in URL cannot contain colon".to_owned());
+    }
     let behind = rest.strip_prefix("//").filter(|behind| !scheme.is_empty() || !behind.starts_with('/'));
     let authority = behind.and_then(|behind| behind.split('/').next()).unwrap_or("");
     let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
@@ -98,7 +101,7 @@ pub fn parse(text: &str) -> Result<Url<'_>, String> {
     if user.is_some_and(|user| !user.chars().all(may_be_users)) {
         return Err("net/url: invalid userinfo".to_owned());
     }
-    if let Some(escape) = bad_escape(rest).filter(|_| rest.starts_with('/')) {
+    if let Some(escape) = bad_escape(rest).filter(|_| rest.starts_with('/')).or(bad_escape(fragment)) {
         return Err(format!("invalid URL escape \"%{escape:.2}\""));
     }
     let path = match behind {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use kube_cel::cel::objects::{Key, OptionalValue, Value as Cel};
 use serde_json::Value;
 
@@ -177,6 +177,12 @@ impl<'a> Val<'a> {
         matches!(self, Self::Json(Value::Array(_) | Value::Object(_), schema) if !schema.is_null())
     }
 
+    /// Its format, if it is a text that couldn't be read as that. As a text it would be unequal to whatever a rule forbids.
+    pub(crate) fn unread_format(&self) -> Option<&str> {
+        let Self::Json(Value::String(_), schema) = self else { return None };
+        schema.get("format")?.as_str().filter(|format| matches!(*format, "byte" | "duration" | "date-time" | "date"))
+    }
+
     /// Its schema, if it is a list whose order means nothing.
     pub(crate) fn unordered(&self) -> Option<&'a Value> {
         let (Self::Json(_, schema) | Self::Merged(_, schema)) = self else { return None };
@@ -256,8 +262,11 @@ impl<'a> Val<'a> {
 }
 
 fn formatted(format: &str, text: &str) -> Option<Cel> {
+    // Go passes over bits that are left over.
+    const LENIENT: GeneralPurpose =
+        GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
     match format {
-        "byte" => STANDARD.decode(text).ok().map(|bytes| Cel::Bytes(bytes.into())),
+        "byte" => LENIENT.decode(text).ok().map(|bytes| Cel::Bytes(bytes.into())),
         // It is parsed for each read, which costs one; and `0s0s0s…` is a duration.
         _ if text.len() > 256 => None,
         "duration" => as_go::time::span(duration::parse(text)?),

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::image::pull_policy;
 use super::{child, set, set_number};
 
 /// The mode of files that volumes make: 0644.
@@ -83,18 +84,6 @@ fn container(map: &mut Map<String, Value>) {
     set(map, "terminationMessagePath", "/dev/termination-log");
     set(map, "terminationMessagePolicy", "File");
     child(map, "resources");
-}
-
-/// A tag that may move is pulled each time. Source: `SetDefaults_Container`, `parsers.ParseImageName`.
-fn pull_policy(image: &str) -> &'static str {
-    let (named, digest) = image.split_once('@').unwrap_or((image, ""));
-    // A colon before the last slash belongs to a registry's port.
-    let last = named.rsplit('/').next().unwrap_or("");
-    let (name, tag) = last.split_once(':').unwrap_or((last, if digest.is_empty() { "latest" } else { "" }));
-    let is_letter = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let is_name =
-        name.len() <= 255 && name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || "._-".contains(c));
-    if is_name && tag == "latest" { "Always" } else { "IfNotPresent" }
 }
 
 /// What holds of pods, and not of templates of them. Source: `SetDefaults_Pod`.

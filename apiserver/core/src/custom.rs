@@ -358,8 +358,10 @@ impl Version {
         if old.is_none() {
             self.fill(object)?;
         }
+        // Before it is judged: as `[1, 1.0]` it would be a set, and equal to `[1, 2]`.
+        schema::round(object);
         let mut causes = check::written(self.schema(), part, object, old);
-        causes.extend(crate::scale::faults(self.resource, object));
+        causes.extend(crate::scale::faults(self.resource, part, object));
         // Rules count on types and bounds.
         let is_typed = causes.iter().all(|cause| matches!(cause.reason(), "FieldValueInvalid" | "FieldValueDuplicate"));
         if self.schema.has_rules() && is_typed {
@@ -368,7 +370,6 @@ impl Version {
             causes.push(Cause::worded("<nil>", UNCHECKED));
         }
         if causes.is_empty() {
-            schema::round(object);
             return Ok(());
         }
         Err(Status::invalid(self.resource.group, self.resource.kind, meta::name(object), causes))

@@ -176,7 +176,7 @@ fn refuse(kind: &str, causes: Vec<Cause>) -> Result<(), Status> {
 /// 400 if it isn't a decimal number.
 pub fn parse_version(text: &str) -> Result<i64, Status> {
     match text.parse::<i64>() {
-        Ok(version) if version >= 0 => Ok(version),
+        Ok(version) if !text.starts_with(['+', '-']) => Ok(version),
         _ => Err(Status::bad_request(format!(
             "Invalid value: {text:?}: strconv.ParseUint: parsing {text:?}: invalid syntax"
         ))),
@@ -265,9 +265,9 @@ pub fn for_log(pod: &str, query: &Query) -> Result<String, Status> {
         }
         asked.append_pair(name, &number.to_string());
     }
-    if let Some(text) = query.filled("sinceTime") {
-        let time: jiff::Timestamp = text.parse().map_err(|why| Status::bad_request(format!("parsing time: {why}")))?;
-        asked.append_pair("sinceTime", &format!("{time:.0}"));
+    if let Some(text) = query.filled("sinceTime").filter(|text| *text != "null") {
+        let (seconds, _) = api::time::parse(text).map_err(|why| Status::bad_request(why.to_string()))?;
+        asked.extend_pairs(api::time::format_seconds(seconds).map(|time| ("sinceTime", time)));
         if query.filled("sinceSeconds").is_some() {
             causes.push(Cause::worded("", "Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified"));
         }
@@ -316,7 +316,7 @@ impl DeleteOptions {
         let dry_run = dry_run(body_dry.chain(query.all("dryRun")), &mut causes);
         let query = if body.is_some() { &Query::default() } else { query };
         let body_text = |pointer: &str| body.and_then(|b| meta::at(b, pointer)).and_then(Value::as_str);
-        let policy = body_text("/propagationPolicy").or_else(|| query.filled("propagationPolicy"));
+        let policy = body_text("/propagationPolicy").or_else(|| query.get("propagationPolicy"));
         let orphan = body.and_then(|b| b.get("orphanDependents")).and_then(Value::as_bool);
         let orphan = orphan.or_else(|| query.get("orphanDependents").map(|_| query.flag("orphanDependents")));
         if let (Some(policy), Some(_)) = (policy, orphan) {

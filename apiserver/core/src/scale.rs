@@ -5,6 +5,7 @@ use api::selector::labels;
 use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
+use crate::lifecycle::Part;
 use crate::meta;
 use crate::ownership::schema::Schema;
 use crate::ownership::{BEFORE_FIRST_APPLY, Manager, Managers, Operation, compare, managers};
@@ -141,11 +142,11 @@ pub fn replicas_path(resource: &Resource) -> &'static str {
     custom(resource).map_or("/spec/replicas", |scale| scale.spec)
 }
 
-/// What of a custom resource a Scale could not show.
-pub(crate) fn faults(resource: &Resource, object: &Value) -> impl Iterator<Item = Cause> {
-    let paths = custom(resource)
-        .into_iter()
-        .flat_map(|scale| [(scale.spec, true), (scale.status, true), (scale.selector, false)]);
+/// What of a custom resource a Scale could not show. Who writes its status isn't blamed for its spec.
+pub(crate) fn faults(resource: &Resource, part: Part, object: &Value) -> impl Iterator<Item = Cause> {
+    let paths = custom(resource).into_iter().flat_map(move |scale| {
+        [(if part == Part::Status { "" } else { scale.spec }, true), (scale.status, true), (scale.selector, false)]
+    });
     paths.filter(|(path, _)| !path.is_empty()).filter_map(|(path, is_count)| {
         let value = meta::at(object, path)?;
         let why = match (is_count, value.as_u64().map(i32::try_from)) {

@@ -14,7 +14,7 @@ use crate::value::{Made, NO_OVERLOAD, Val};
 use crate::{duration, pattern};
 
 /// The years 1 to 9999, from 1970.
-pub(super) const SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
+pub(super) const SECONDS: RangeInclusive<i64> = api::time::ZERO_SECONDS..=253_402_300_799;
 const OUT_OF_RANGE: &str = "timestamp overflow";
 /// Go knows no leap second, no small `t` or `z`, and no blank.
 const RFC_3339: &str = r"\d{4}-\d\d-\d\dT\d\d:\d\d:[0-5]\d([.,]\d+)?(Z|[+-]\d\d:\d\d)";

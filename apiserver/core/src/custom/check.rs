@@ -3,6 +3,7 @@
 //! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/{validation,schema/listtype}`.
 
 use std::cell::{Cell, RefCell};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use api::status::Cause;
@@ -307,6 +308,12 @@ impl<'a> Checker<'a> {
             }
             _ => None,
         };
+        if let Some(index) =
+            keys.and_then(|_| list.iter().position(|element| !element.is_object() && !element.is_null()))
+        {
+            let why = format!("Invalid value: {}: must be an object for an array of list-type map", list[index]);
+            return self.tell("FieldValueInvalid", &format!("{path}[{index}]"), why);
+        }
         let mut seen = BTreeMap::new();
         for (index, element) in list.iter().enumerate() {
             let Some(identity) = identity(element) else { return };
@@ -340,23 +347,32 @@ impl<'a> Checker<'a> {
     fn number(&mut self, schema: &Value, value: &Value, path: &str) {
         let Some(found) = value.as_f64() else { return };
         let shown = |bound: f64| if bound.fract() == 0.0 { format!("{bound:.0}") } else { bound.to_string() };
+        // Beyond 2^53 a float doesn't tell an integer from its neighbours.
+        let exactly =
+            |other: f64| value.as_i64().filter(|_| other.fract() == 0.0).map(|own| (i128::from(own), other as i128));
+        let against = |bound: f64| {
+            exactly(bound)
+                .map_or_else(|| found.partial_cmp(&bound).unwrap_or(Ordering::Equal), |(own, bound)| own.cmp(&bound))
+        };
         if let Some(most) = number(schema, "maximum") {
             let exclusive = is(schema, "exclusiveMaximum");
-            if found > most || (exclusive && found == most) {
+            if against(most).is_gt() || (exclusive && against(most).is_eq()) {
                 let how = if exclusive { "less than" } else { "less than or equal to" };
                 self.invalid(path, value, &format!("should be {how} {}", shown(most)));
             }
         }
         if let Some(least) = number(schema, "minimum") {
             let exclusive = is(schema, "exclusiveMinimum");
-            if found < least || (exclusive && found == least) {
+            if against(least).is_lt() || (exclusive && against(least).is_eq()) {
                 let how = if exclusive { "greater than" } else { "greater than or equal to" };
                 self.invalid(path, value, &format!("should be {how} {}", shown(least)));
             }
         }
         // Tenths have no exact form.
-        let is_whole = |times: f64| (times - times.round()).abs() <= 1e-9;
-        if let Some(factor) = number(schema, "multipleOf").filter(|factor| *factor > 0.0 && !is_whole(found / factor)) {
+        let is_whole = |times: f64| (times - times.round()).abs() <= 1e-9 * times.abs();
+        let divides =
+            |factor: f64| exactly(factor).map_or_else(|| is_whole(found / factor), |(own, factor)| own % factor == 0);
+        if let Some(factor) = number(schema, "multipleOf").filter(|factor| *factor > 0.0 && !divides(*factor)) {
             self.invalid(path, value, &format!("should be a multiple of {}", shown(factor)));
         }
         let format = schema.get("format").and_then(Value::as_str).unwrap_or("");

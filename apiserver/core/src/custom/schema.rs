@@ -92,7 +92,7 @@ pub(super) fn below(path: &str, name: &str) -> String {
     if path.is_empty() { format!("{name:.NAME_CHARS_MAX$}") } else { format!("{path}.{name:.NAME_CHARS_MAX$}") }
 }
 
-/// Each element of a list with what it was, if the list is a map and so can tell.
+/// Each element of a list with what it was, if the list is a map and so can tell. Of two that had its keys it was the first.
 pub(super) fn with_past<'a>(
     schema: &Value,
     list: &'a [Value],
@@ -100,7 +100,8 @@ pub(super) fn with_past<'a>(
 ) -> impl Iterator<Item = (&'a Value, Option<&'a Value>)> {
     let keys = crate::meta::items(schema, KEYS);
     let old = old.and_then(Value::as_array).filter(|_| !keys.is_empty());
-    let past: HashMap<_, _> = old.into_iter().flatten().map(|element| (identity(keys, element), element)).collect();
+    let past: HashMap<_, _> =
+        old.into_iter().flatten().rev().map(|element| (identity(keys, element), element)).collect();
     list.iter().map(move |element| (element, past.get(&identity(keys, element)).copied()))
 }
 

@@ -82,8 +82,8 @@ fn age(object: &Value, now: i64) -> String {
 /// Time since a timestamp, or `<unknown>`.
 pub(super) fn since(timestamp: &str, now: i64) -> String {
     match timestamp.parse::<jiff::Timestamp>() {
-        Ok(then) => duration(now - then.as_second()),
-        Err(_) => UNKNOWN.to_owned(),
+        Ok(then) if then.as_second() != api::time::ZERO_SECONDS => duration(now - then.as_second()),
+        _ => UNKNOWN.to_owned(),
     }
 }
 

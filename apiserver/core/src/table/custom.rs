@@ -69,7 +69,7 @@ fn cell(column: &Column, object: &Value, now: i64) -> Value {
         ("string", Some(Value::Number(number))) if !number.is_i64() => number.as_f64().map(number_text).into(),
         ("string", Some(other)) => other.to_string().into(),
         ("integer", Some(value)) => value.as_i64().or_else(|| value.as_f64().map(|n| n as i64)).into(),
-        ("number", Some(value)) => value.as_f64().into(),
+        ("number", Some(number @ Value::Number(_))) => number.clone(),
         ("boolean", Some(value)) => value.as_bool().into(),
         _ => Value::Null,
     }
@@ -134,7 +134,7 @@ fn without_quoted(path: &str) -> String {
 fn standard(path: &str) -> String {
     let mut out = "$".to_owned();
     let (mut name, mut in_brackets) = (String::new(), 0);
-    let path = path.trim().replace("[]", "[*]").replace("?(.", "?(@.");
+    let path = path.trim().replace("[]", "[0]").replace("?(.", "?(@.");
     let mut chars = path.chars().peekable();
     let flush = |name: &mut String, out: &mut String| match std::mem::take(name).as_str() {
         "" => {}
@@ -158,7 +158,7 @@ fn standard(path: &str) -> String {
                 in_brackets -= 1;
                 out.push(char);
             }
-            '@' if in_brackets > 0 && out.ends_with('(') => out.push_str(&filtered(&mut chars)),
+            '@' if in_brackets > 0 && out.trim_end().ends_with('(') => out.push_str(&filtered(&mut chars)),
             char if in_brackets > 0 => out.push(char),
             char => name.push(char),
         }

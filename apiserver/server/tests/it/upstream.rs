@@ -150,7 +150,7 @@ fn custom_resources_behave_alike() {
 
 #[test]
 fn custom_objects_may_stay_as_invalid() {
-    converse("ratchets", 0);
+    converse("ratchets", 8);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn what_is_void_is_kept_alike() {
 
 #[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
-    converse("faults-of-pods", 1);
+    converse("faults-of-pods", 7);
 }
 
 #[test]

@@ -7,9 +7,8 @@ use api::status::Cause;
 use serde_json::Value;
 
 use super::causes::{Causes, Place};
-use super::placement;
 use crate::custom::{BUNDLE, has_usable_bundle, is_served};
-use crate::meta::{self, at, items, text};
+use crate::meta::{self, at, text};
 
 /// A definition keeps its name; once it is served, also what its objects are stored by, and once it is established, a converter
 /// that can be trusted.
@@ -47,11 +46,9 @@ pub(crate) fn embedded(object: &Value) -> Vec<Cause> {
     if !namespace.is_empty() {
         causes.invalid_text(place.field("namespace"), namespace, names::dns1123_label(namespace));
     }
-    placement::labels(at(object, "/metadata/labels"), &place.field("labels"), &mut causes);
-    super::metadata::annotations(object, &place.field("annotations"), &mut causes);
-    super::metadata::owners(items(object, "/metadata/ownerReferences"), &place.field("ownerReferences"), &mut causes);
-    for finalizer in meta::finalizers(object) {
-        causes.invalid_text(place.field("finalizers"), finalizer, names::qualified_name(finalizer));
-    }
+    let beginning = meta::field(object, "generateName");
+    // Whatever follows makes `.` a name.
+    causes.invalid_text(place.field("generateName"), beginning, names::path_segment(&format!("{beginning}a")));
+    super::metadata::beside_names(object, &place, &mut causes);
     causes.into_found()
 }

@@ -55,6 +55,22 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
     if !beginning.is_empty() {
         causes.invalid_text(place.field("generateName"), beginning, name_rule(resource)(&continued(beginning)));
     }
+    beside_names(object, &place, causes);
+    if resource.custom.is_none()
+        && !ANY_FINALIZERS.contains(&resource.group)
+        && (resource.group, resource.name) != ("", "events")
+    {
+        for (index, finalizer) in meta::finalizers(object).into_iter().enumerate() {
+            if !finalizer.contains('/') && !FINALIZERS.contains(&finalizer) {
+                let why = "name is neither a standard finalizer name nor is it fully qualified";
+                causes.invalid(place.item("finalizers", index), &finalizer.into(), why);
+            }
+        }
+    }
+}
+
+/// What holds of any metadata, also of an object within another.
+pub(super) fn beside_names(object: &Value, place: &Place<'_>, causes: &mut Causes) {
     causes.not_negative(place.field("generation"), object["metadata"]["generation"].as_i64());
     placement::labels(at(object, "/metadata/labels"), &place.field("labels"), causes);
     annotations(object, &place.field("annotations"), causes);
@@ -68,17 +84,6 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
             &object["metadata"]["finalizers"],
             "finalizer orphan and foregroundDeletion cannot be both set",
         );
-    }
-    if resource.custom.is_none()
-        && !ANY_FINALIZERS.contains(&resource.group)
-        && (resource.group, resource.name) != ("", "events")
-    {
-        for (index, finalizer) in meta::finalizers(object).into_iter().enumerate() {
-            if !finalizer.contains('/') && !FINALIZERS.contains(&finalizer) {
-                let why = "name is neither a standard finalizer name nor is it fully qualified";
-                causes.invalid(place.item("finalizers", index), &finalizer.into(), why);
-            }
-        }
     }
 }
 

@@ -160,14 +160,13 @@ fn exact_defaults(one: &Value, place: &Place<'_>, causes: &mut Causes) {
 fn ratios(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     for (name, text) in string_map(one, "/maxLimitRequestRatio") {
         let (Ok(ratio), place) = (text.parse::<Quantity>(), place.key("maxLimitRequestRatio", name)) else { continue };
-        let milli = |quantity: &Quantity| quantity.milli_value() as f64;
-        if milli(&ratio) < 1000.0 {
+        if ratio.milli_value() < 1000 {
             causes.invalid(place, &text.into(), &format!("ratio {text} is less than 1"));
         }
         let amount = |side: &str| one[side].get(name)?.as_str()?.parse::<Quantity>().ok();
         if let Some((most, least)) = amount("max").zip(amount("min")) {
-            let allowed = milli(&most) / milli(&least);
-            if milli(&ratio) / 1000.0 > allowed {
+            let allowed = most.ratio_to(&least);
+            if ratio.milli_value() as f64 / 1000.0 > allowed {
                 let why = format!("ratio {text} is greater than max/min = {allowed:.6}");
                 causes.invalid(place, &text.into(), &why);
             }

@@ -80,7 +80,7 @@ pub(super) fn amount(name: &str, text: &str, place: &Place<'_>, causes: &mut Cau
     if amount.sign() < 0 {
         causes.invalid(place, &text.into(), "must be greater than or equal to 0");
     }
-    if is_whole(name) && amount.milli_value() % 1000 != 0 {
+    if is_whole(name) && !amount.round_up_milli().is_whole() {
         causes.invalid(place, &text.into(), "must be an integer");
     }
     Some(amount)

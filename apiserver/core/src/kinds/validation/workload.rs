@@ -121,7 +121,9 @@ pub(super) fn share(value: Option<&Value>, place: &Place<'_>, causes: &mut Cause
 }
 
 fn percentage(value: Option<&Value>) -> Option<i64> {
-    value?.as_str()?.strip_suffix('%').filter(|digits| !digits.starts_with(['+', '-']))?.parse().ok()
+    let digits = value?.as_str()?.strip_suffix('%')?;
+    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| digits.parse().unwrap_or(i64::MAX))
 }
 
 /// Whether it is none, as a number or as a percentage; what isn't there is none.
