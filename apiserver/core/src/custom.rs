@@ -358,10 +358,12 @@ impl Version {
         if old.is_none() {
             self.fill(object)?;
         }
-        // Before it is judged: as `[1, 1.0]` it would be a set, and equal to `[1, 2]`.
+        // Replicas are judged as they were written: `2.0` is no number of them.
+        let unscalable: Vec<Cause> = crate::scale::faults(self.resource, part, object).collect();
+        // All else as it will be stored: `[1, 1.0]` would pass for a set, and for equal to `[1, 2]`.
         schema::round(object);
         let mut causes = check::written(self.schema(), part, object, old);
-        causes.extend(crate::scale::faults(self.resource, part, object));
+        causes.extend(unscalable);
         // Rules count on types and bounds.
         let is_typed = causes.iter().all(|cause| matches!(cause.reason(), "FieldValueInvalid" | "FieldValueDuplicate"));
         if self.schema.has_rules() && is_typed {
