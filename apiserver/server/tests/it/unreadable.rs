@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::judges::until;
 use crate::wire::{call, post};
 
+const CATS: &str = "/apis/a.io/v1/cats";
 const TEMPLATES: &str = "/api/v1/namespaces/default/podtemplates";
 const RESERVED: &str = "$serde_json::private::RawValue";
 
@@ -62,26 +63,37 @@ fn documents_within_documents_are_read_nowhere() {
 
 #[test]
 fn no_path_of_a_definition_is_followed_without_end() {
-    const CATS: &str = "/apis/a.io/v1/cats";
-    let (cluster, steps) = (Cluster::start(), |step: &str| step.repeat(100_000));
-    let spec = json!({"type": "object", "additionalProperties": {"type": "string"}});
-    let version = json!({"name": "v1", "served": true, "storage": true,
-        "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}},
-        "additionalPrinterColumns": [{"name": "A", "type": "string", "jsonPath": format!(".a[?{}", steps("("))}],
-        "selectableFields": [{"jsonPath": format!(".spec.{}a", steps("a/"))}],
-        "subresources": {"scale": {"specReplicasPath": format!(".spec{}", steps(".a")), "statusReplicasPath": ".status.a"}}});
+    // Each takes nearly all the room that a definition has for its paths.
+    let steps = |step: &str| step.repeat(64_000 / step.len());
+    let column = json!({"name": "A", "type": "string", "jsonPath": format!(".a[?{}", steps("("))});
+    let scale = json!({"specReplicasPath": format!(".spec{}", steps(".a")), "statusReplicasPath": ".status.a"});
+    let fields = json!([{"jsonPath": format!(".spec.{}a", steps("a/"))}]);
+    let tabled = |cluster: &Cluster| {
+        let table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+        call(cluster, Method::GET, &format!("{CATS}?fieldSelector=metadata.name!%3Dx"), &table, b"").0
+    };
+    assert_eq!(tabled(&with_a_cat("additionalPrinterColumns", json!([column]))), 200);
+    assert_eq!(tabled(&with_a_cat("selectableFields", fields)), 200);
+
+    let cluster = with_a_cat("subresources", json!({"scale": scale}));
+    let scale =
+        json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "tom"}, "spec": {"replicas": 1}});
+    let (form, path) = ([("content-type", "application/json")], format!("{CATS}/tom/scale"));
+    assert!(call(&cluster, Method::PUT, &path, &form, scale.to_string().as_bytes()).0.is_client_error());
+}
+
+/// A cluster with the cat `tom`, whose version has one more field.
+fn with_a_cat(field: &str, value: Value) -> Cluster {
+    let (cluster, spec) = (Cluster::start(), json!({"type": "object", "additionalProperties": {"type": "string"}}));
+    let mut version = json!({"name": "v1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}}});
+    version[field] = value;
     let definition = json!({"metadata": {"name": "cats.a.io"},
         "spec": {"group": "a.io", "scope": "Cluster", "names": {"plural": "cats", "kind": "Cat"}, "versions": [version]}});
     assert_eq!(post(&cluster, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).0, 201);
     let cat = json!({"apiVersion": "a.io/v1", "kind": "Cat", "metadata": {"name": "tom"}});
     until("cats aren't served", || post(&cluster, CATS, &cat).0 == 201);
-
-    let table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
-    assert_eq!(call(&cluster, Method::GET, &format!("{CATS}?fieldSelector=metadata.name!%3Dx"), &table, b"").0, 200);
-    let scale =
-        json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "tom"}, "spec": {"replicas": 1}});
-    let (form, path) = ([("content-type", "application/json")], format!("{CATS}/tom/scale"));
-    assert!(call(&cluster, Method::PUT, &path, &form, scale.to_string().as_bytes()).0.is_client_error());
+    cluster
 }
 
 #[test]
@@ -146,7 +158,6 @@ fn however_long_a_name_is_it_is_refused_or_a_list_goes_on_behind_it() {
 /// client-go looks for an object's kind and version in any case of letters, and ends a watch that brings others.
 #[test]
 fn no_field_passes_for_another_kind_or_version() {
-    const CATS: &str = "/apis/a.io/v1/cats";
     let cluster = Cluster::start();
     let version = json!({"name": "v1", "served": true, "storage": true,
         "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}});
