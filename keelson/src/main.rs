@@ -213,9 +213,8 @@ fn allocation(command: &Command) -> Option<&'static str> {
     match command {
         Command::Agent(args) if args.hollow_nodes.is_none() => Some(memory::FRUGAL),
         Command::Controllers(_) => Some(memory::SHARING),
-        Command::Store(_) | Command::Server(_) | Command::Scheduler(_) | Command::Agent(_) | Command::Ingress(_) => {
-            Some(memory::BUSY)
-        }
+        Command::Server(_) => Some(memory::WANDERING),
+        Command::Store(_) | Command::Scheduler(_) | Command::Agent(_) | Command::Ingress(_) => Some(memory::BUSY),
         // What `up` and `join` start would inherit theirs.
         _ => None,
     }
