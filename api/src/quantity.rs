@@ -5,6 +5,7 @@
 //! Always holds: printing and parsing again gives the same value and the same text.
 //! Source: k8s.io/apimachinery `pkg/api/resource/quantity.go`.
 
+mod decimal;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use num_bigint::BigUint;
+
+pub use self::decimal::Decimal;
 
 const NANO: i128 = 1_000_000_000;
 /// Kubernetes caps quantities at the largest 64-bit integer.
@@ -188,21 +191,52 @@ impl FromStr for Quantity {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-        let end = unsigned.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(unsigned.len());
-        let (number, suffix) = unsigned.split_at(end);
-        if !number.contains(|c: char| c.is_ascii_digit()) || !well_formed_suffix(suffix) {
+        let it = Spelling::of(text)?;
+        let size = it.nanos();
+        let format =
+            if it.format == Format::BinarySi && (1..NANO).contains(&size) { Format::DecimalSi } else { it.format };
+        Ok(Self { nanos: if it.is_negative { -size } else { size }, format })
+    }
+}
+
+/// The parts of a quantity's text.
+struct Spelling<'a> {
+    is_negative: bool,
+    /// The digits before and behind the point.
+    whole: &'a str,
+    fraction: &'a str,
+    /// The powers of two and of ten that its suffix multiplies by.
+    bits: u32,
+    exponent: i32,
+    format: Format,
+}
+
+impl<'a> Spelling<'a> {
+    fn of(text: &'a str) -> Result<Self, QuantityError> {
+        let digits = |text: &'a str| text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+        let (whole, rest) = digits(text.strip_prefix(['+', '-']).unwrap_or(text));
+        let (fraction, suffix) = rest.strip_prefix('.').map_or(("", rest), digits);
+        if text.is_empty() || !well_formed_suffix(suffix) {
             return Err(QuantityError::Format);
         }
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if fraction.contains('.') {
-            return Err(QuantityError::Numeric);
+        let (bits, exponent, format) = interpret(suffix)?;
+        let it = Self { is_negative: text.starts_with('-'), whole, fraction, bits, exponent, format };
+        // A template whose value is missing makes `Mi`, which is zero to Go.
+        if whole.is_empty() && fraction.is_empty() && !it.is_small() { Err(QuantityError::Numeric) } else { Ok(it) }
+    }
+
+    /// Whether Go reads it by machine arithmetic.
+    fn is_small(&self) -> bool {
+        let whole = self.whole.trim_start_matches('0').len().max(1);
+        if self.format == Format::BinarySi {
+            // Ten bits are three digits.
+            return self.fraction.is_empty() && whole + self.bits as usize * 3 / 10 <= 14;
         }
-        let (binary, exponent, format) = interpret(suffix)?;
-        let size = magnitude(whole, fraction.trim_end_matches('0'), binary, exponent);
-        let below_one = size > 0 && size < NANO;
-        let format = if format == Format::BinarySi && below_one { Format::DecimalSi } else { format };
-        Ok(Self { nanos: if text.starts_with('-') { -size } else { size }, format })
+        whole + self.fraction.len() <= DIGITS_FAST && self.exponent - self.fraction.len() as i32 >= -9
+    }
+
+    fn nanos(&self) -> i128 {
+        magnitude(self.whole, self.fraction.trim_end_matches('0'), self.bits, self.exponent)
     }
 }
 

@@ -2,7 +2,7 @@
 #![no_main]
 
 use agent_core::resources::milli;
-use api::quantity::Quantity;
+use api::quantity::{Decimal, Quantity};
 use api::time;
 use fuzz::same;
 use libfuzzer_sys::fuzz_target;
@@ -20,6 +20,12 @@ fuzz_target!(|bytes: &[u8]| {
         let read = read.map(|milli| milli.clamp(i64::MIN.into(), i64::MAX.into()));
         same(&read, &Some(kept.milli_value().into()), "a quantity as a node agent reads it");
         let _ = (quantity.value(), quantity.milli_value(), quantity.add(again).sub(quantity).round_up_milli());
+    }
+    if let Ok(decimal) = text.parse::<Decimal>() {
+        let _ = (decimal.as_integer(), decimal.as_float());
+        if let Some(more) = decimal.checked_add(1.into()) {
+            assert!(more > decimal, "{more:?} is no more than {decimal:?}");
+        }
     }
     if let Ok((seconds, nanos)) = time::parse(text)
         && let Some(written) = time::format_seconds(seconds)

@@ -90,10 +90,11 @@ fn errors_are_gos() {
         ("", QuantityError::Format),
         ("abc", QuantityError::Format),
         ("1 ", QuantityError::Format),
-        ("1.2.3", QuantityError::Numeric),
+        ("1.2.3", QuantityError::Format),
+        ("Ei", QuantityError::Numeric),
         ("1mm", QuantityError::Suffix),
         ("1K", QuantityError::Suffix),
-        ("--1", QuantityError::Format),
+        ("--1", QuantityError::Suffix),
         ("1i", QuantityError::Suffix),
     ] {
         assert_eq!(text.parse::<Quantity>().unwrap_err(), want, "{text:?}");
