@@ -140,14 +140,14 @@ mod tests {
 
     #[test]
     fn it_finds_what_the_library_finds() {
-        let parts =
-            ["", "a", "a*", "b+?", "(a|ab)", "(|a)*", "[^a]{1,2}", "(é|b|ba)?", "^", "$", r"(?-u:\b)", "(?m:^)", "."];
+        let parts = ["", "a", "a*", "b+?", "(a|ab)", "(|a)*", "[^a]{1,2}", "(é|b|ba)?", "^", "$", r"\b", "(?m:^)", "."];
         let texts = ["", "a", "b", "ab", "aab", "baba", "éa", "aéébb", "a b\nab", "\n€a"];
         for pattern in
             parts.iter().flat_map(|one| parts.map(|other| [format!("{one}{other}"), format!("{one}|{other}")]))
         {
             for pattern in pattern.iter().flat_map(|pair| [pair.clone(), format!("(?:{pair})+b")]) {
-                let (ours, theirs) = (compile(&pattern).expect("a pattern"), Regex::new(&pattern).expect("a pattern"));
+                let ours = compile(&pattern).expect("a pattern");
+                let theirs = Regex::new(&pattern.replace(r"\b", r"(?-u:\b)")).expect("a pattern");
                 for text in texts {
                     let all = Vec::from_iter(theirs.find_iter(text).map(|found| &text[found.range()]));
                     assert_eq!(ours.any(text, usize::MAX).found.is_some(), !all.is_empty(), "{pattern} in {text:?}");
