@@ -2,14 +2,14 @@
 //!
 //! Each was found by `apiserver/server/tests/upstream/{expressions,odd-expressions}.txt`.
 
+pub(crate) mod opaque;
 pub(crate) mod time;
 
-use api::quantity::{Format, Quantity};
+use std::cmp::Ordering;
+
 use kube_cel::cel::Value as Cel;
-use percent_encoding::percent_decode_str;
 
 use crate::functions::library;
-use crate::url::{self, Url};
 use crate::value::{Made, NO_OVERLOAD, Val};
 use crate::{format, formatting, meter, pattern};
 
@@ -30,7 +30,16 @@ pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
             (!faults.is_empty()).then(|| faults.into())
         }
         _ => {
-            let families = [time::call, of_numbers, of_texts, of_quantities, of_addresses, of_versions];
+            let families = [
+                time::call,
+                of_numbers,
+                of_texts,
+                of_lists,
+                opaque::of_quantities,
+                opaque::of_urls,
+                of_addresses,
+                of_versions,
+            ];
             let made = families.iter().find_map(|family| family(name, args))?;
             return Some(made.map(|made| Val::of_library(&made)));
         }
@@ -41,10 +50,6 @@ pub(crate) fn call<'a>(name: &str, args: &[Cel]) -> Option<Made<'a>> {
 /// The libraries' own answer.
 pub(crate) fn function(name: &str, arg: impl Into<Cel>) -> Result<Cel, String> {
     library(name, false, vec![arg.into()]).map_err(|error| error.to_string())
-}
-
-fn method(name: &str, receiver: &Cel) -> Result<Cel, String> {
-    library(name, true, vec![receiver.clone()]).map_err(|error| error.to_string())
 }
 
 fn of_numbers(name: &str, args: &[Cel]) -> Answer {
@@ -112,39 +117,26 @@ fn letters(text: &str, most: i64) -> Cel {
     starts.iter().zip(ends).map(|(&start, end)| &text[start..end]).collect::<Vec<_>>().into()
 }
 
-fn of_quantities(name: &str, args: &[Cel]) -> Answer {
-    Some(match (name, args) {
-        ("isQuantity", [Cel::String(text)]) => Ok(plain_quantity(text).is_ok().into()),
-        ("quantity", [Cel::String(text)]) => plain_quantity(text).and_then(|plain| function(name, plain)),
-        ("isInteger", [amount]) if method("asInteger", amount).is_err() => method(name, amount).map(|_| false.into()),
-        ("asApproximateFloat", [amount]) => {
-            let Ok(Cel::Float(near)) = method(name, amount) else { return None };
-            // Go multiplies the digits as they were written, which for a fraction are mostly thousandths: 300 × 0.001 is 0.3, and
-            // the library's 3 × 0.1 is more.
-            let by_millis = (near * 1e3).round() * 1e-3;
-            let is_of_millis = near.fract() != 0.0 && (by_millis / near - 1.0).abs() <= 4.0 * f64::EPSILON;
-            Ok(Cel::Float(if is_of_millis { by_millis } else { near }))
-        }
+/// Elements that can't be compared are passed over. Source: apiserver `pkg/cel/library/lists.go`.
+fn of_lists(name: &str, args: &[Cel]) -> Answer {
+    let [Cel::List(list)] = args else { return None };
+    let order = |one: &Cel, other: &Cel| match (one, other) {
+        (Cel::Bytes(one), Cel::Bytes(other)) => Some(one.cmp(other)),
+        _ => one.partial_cmp(other),
+    };
+    let wrong = match name {
+        "isSorted" | "min" => Some(Ordering::Greater),
+        "max" => Some(Ordering::Less),
         _ => return None,
-    })
-}
-
-/// A quantity in a form that the library can't get wrong. It refuses 40 digits, and overflows when it compares `1e200` with
-/// `1`. So 10^28 is the most, of which it can still count the nanos.
-fn plain_quantity(text: &str) -> Result<String, String> {
-    if let Ok(whole) = text.parse::<i64>() {
-        return Ok(whole.to_string());
+    };
+    if list.iter().any(|element| matches!(element, Cel::List(_) | Cel::Map(_) | Cel::Null | Cel::Opaque(_))) {
+        return Some(Err(NO_OVERLOAD.to_owned()));
     }
-    let amount = text.parse::<Quantity>().map_err(|error| error.to_string())?;
-    // Go itself caps those with a binary suffix.
-    let is_capped = amount.value().saturating_abs() == i64::MAX && amount.format() != Format::BinarySi;
-    if !is_capped {
-        return Ok(amount.to_string());
+    if name == "isSorted" {
+        return Some(Ok(list.is_sorted_by(|one, next| order(one, next) != wrong).into()));
     }
-    match function("quantity", text).and_then(|theirs| method("asApproximateFloat", &theirs)) {
-        Ok(Cel::Float(near)) if (9e18..1e28).contains(&near.abs()) => Ok(text.to_owned()),
-        _ => Ok(format!("{}e28", amount.sign())),
-    }
+    let best = list.iter().reduce(|best, next| if order(best, next) == wrong { next } else { best });
+    Some(best.cloned().ok_or_else(|| format!("{name} called on empty list")))
 }
 
 fn of_addresses(name: &str, args: &[Cel]) -> Answer {
@@ -154,28 +146,8 @@ fn of_addresses(name: &str, args: &[Cel]) -> Answer {
         ("cidr" | "containsCIDR", [.., Cel::String(text)]) if is_padded(text) => {
             Err(format!("network address parse error during conversion from string: {text:.256}"))
         }
-        // A URL is its text: the library's is the WHATWG's, which mends and completes what Go's leaves alone.
-        ("isURL", [Cel::String(text)]) => Ok(url::is_of_request(text).into()),
-        ("url", [Cel::String(text)]) if url::is_of_request(text) => url::parse(text).map(|_| args[0].clone()),
-        ("url", [Cel::String(text)]) => Err(format!("URL parse error during conversion from string: {text:.256}")),
-        ("getScheme" | "getHost" | "getHostname" | "getPort" | "getEscapedPath" | "getQuery", [Cel::String(text)]) => {
-            url::parse(text).map(|url| of_url(name, &url))
-        }
         _ => return None,
     })
-}
-
-fn of_url(function: &str, url: &Url<'_>) -> Cel {
-    let ((name, port), decoded) =
-        (url.name_and_port(), |text| percent_decode_str(text).decode_utf8_lossy().into_owned());
-    match function {
-        "getScheme" => url.scheme.to_ascii_lowercase().into(),
-        "getHost" => decoded(url.host).into(),
-        "getHostname" => decoded(name).into(),
-        "getPort" => port.into(),
-        "getEscapedPath" => url.escaped_path().into(),
-        _ => url.parameters().into(),
-    }
 }
 
 fn of_versions(name: &str, args: &[Cel]) -> Answer {
@@ -184,7 +156,10 @@ fn of_versions(name: &str, args: &[Cel]) -> Answer {
         ("semver" | "isSemver", [Cel::String(text), Cel::Bool(true)]) => completed(text),
         _ => return None,
     };
-    let made = function(name, version.as_str());
+    let is_too_large = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit()) && part.parse::<u64>().is_err();
+    let early = version.split('+').next().and_then(|bare| bare.split_once('-'));
+    let is_refused = early.is_some_and(|(_, early)| early.split('.').any(is_too_large));
+    let made = function(name, if is_refused { "" } else { &version });
     // The library orders by what is said of the build too, against §10 of Semantic Versioning.
     Some(match version.split_once('+') {
         Some((bare, _)) if name == "semver" => made.and(function(name, bare)),

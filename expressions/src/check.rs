@@ -12,6 +12,7 @@ use cel::parser::Expression;
 use kube_cel::cel::objects::Value as Cel;
 
 use crate::estimate::{self, Call, LIST, MAP, OBJECT};
+use crate::eval::FOLDED;
 use crate::meter::Meter;
 use crate::size::{KEYS, Path, Size, UNBOUNDED, VALUES};
 use crate::types::{self, Type, Use, undeclared};
@@ -21,6 +22,9 @@ use crate::{CALL_COST_MAX, Macro, descend, fault, functions, ident, parse, parts
 /// Among the variables, it allows `cel.bind`.
 const BINDINGS: (&str, Type<'static>) = ("cel", Type::named("Bindings"));
 
+/// Among the variables, it allows what mutations are made of: `Object{…}`, `JSONPatch{…}` and `jsonpatch.escapeKey`.
+pub const PATCHES: (&str, Type<'static>) = ("JSONPatch", Type::named("type"));
+
 /// What is known of a value.
 #[derive(Clone)]
 pub struct Known<'a> {
@@ -29,11 +33,14 @@ pub struct Known<'a> {
     pub(crate) size: Size,
     /// Of making it, at most.
     pub cost: f64,
+    /// Whether `%s` may take it: its type tells, and of a literal those of its parts.
+    is_printable: bool,
 }
 
 impl<'a> Known<'a> {
     fn new(ty: Type<'a>, size: Size, cost: f64) -> Self {
-        Self { ty, size, cost: cost.min(UNBOUNDED) }
+        let is_printable = !ty.may_be_null() || ty.may_be(&["Duration", "Timestamp"]);
+        Self { ty, size, cost: cost.min(UNBOUNDED), is_printable }
     }
 
     /// A variable: to read it costs one.
@@ -134,6 +141,14 @@ impl<'v, 'a> Names<'v, 'a> {
         }
     }
 
+    /// Whether an object of a type may be written out.
+    fn may_make(&self, name: &str) -> bool {
+        match name.trim_start_matches('.').split('.').next() {
+            Some("Object" | "JSONPatch") => self.find(PATCHES.0).is_some(),
+            _ => name.trim_start_matches('.').starts_with("google.protobuf."),
+        }
+    }
+
     fn at(&self, path: Path) -> Size {
         Size { most: path.most(&self.root), path, ..Size::default() }
     }
@@ -189,7 +204,7 @@ fn walk<'a>(expression: &Expression, names: &Names<'_, 'a>) -> Result<Known<'a>,
                 known.size.most = known.size.path.most(&names.root).or(known.size.most);
                 Ok(known)
             }
-            None if TYPES.contains(&name.as_str()) => Ok(names.global(name, Type::named("type"))),
+            None if TYPES.contains(&name.as_str()) => Ok(names.global(name, type_named(name))),
             None => Err(undeclared(name)),
         },
         Expr::Select(select) => self::select(select, names),
@@ -200,7 +215,8 @@ fn walk<'a>(expression: &Expression, names: &Names<'_, 'a>) -> Result<Known<'a>,
                 list.elements.iter().enumerate().map(|(index, one)| (one, list.optional_indices.contains(&index)));
             let each = alike(elements, names)?;
             let size = Size { entries: Some([1.0, each.most()]), ..Size::up_to(list.elements.len() as f64) };
-            Ok(Known::new(Type::generic("list", [each.ty]), size, LIST + each.cost))
+            let list = Known::new(Type::generic("list", [each.ty]), size, LIST + each.cost);
+            Ok(Known { is_printable: each.is_printable, ..list })
         }
         Expr::Map(map) => {
             let entries = map
@@ -210,8 +226,10 @@ fn walk<'a>(expression: &Expression, names: &Names<'_, 'a>) -> Result<Known<'a>,
             let keys = alike(entries.clone().map(|entry| (&entry.key, false)), names)?;
             let values = alike(entries.map(|entry| (&entry.value, entry.optional)), names)?;
             let size = Size { entries: Some([keys.most(), values.most()]), ..Size::up_to(map.entries.len() as f64) };
-            Ok(Known::new(Type::generic("map", [keys.ty, values.ty]), size, MAP + keys.cost + values.cost))
+            let map = Known::new(Type::generic("map", [keys.ty, values.ty]), size, MAP + keys.cost + values.cost);
+            Ok(Known { is_printable: keys.is_printable && values.is_printable, ..map })
         }
+        Expr::Struct(object) if !names.may_make(&object.type_name) => Err(undeclared(&object.type_name)),
         // An object that is written out may have fields of any types.
         Expr::Struct(_) | Expr::Unspecified => {
             let costs = parts(expression).into_iter().map(|part| walk(part, names).map(|known| known.cost));
@@ -219,6 +237,12 @@ fn walk<'a>(expression: &Expression, names: &Names<'_, 'a>) -> Result<Known<'a>,
         }
     })
     .inspect_err(|_| names.blame(expression))
+}
+
+/// That of one of [`TYPES`].
+fn type_named(name: &str) -> Type<'static> {
+    let own = TYPES.into_iter().find(|known| *known == name && !matches!(name, "optional_type" | "type"));
+    Type::generic("type", [own.map_or(Type::DYN, Type::named)])
 }
 
 fn select<'a>(SelectExpr { operand, field, test }: &SelectExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String> {
@@ -244,10 +268,13 @@ fn alike<'a, 'e>(
         let one = walk(element, names)?;
         let size = Size::up_to(all.most().max(one.most()));
         let ty = if is_optional { expect(one.ty, &["optional"])?.inner() } else { one.ty };
-        let is_mixed = all.ty.is_any() && !ty.is_dyn() || ty.is_any() && !all.ty.is_dyn();
-        let joined = all.ty.join(&ty).filter(|_| !is_mixed).or(names.may_mix.then_some(Type::DYN));
+        let joined = all.ty.join(&ty).filter(|_| all.ty.is_exactly(&ty)).or(names.may_mix.then_some(Type::DYN));
         let joined = joined.ok_or_else(|| format!("expected type '{}' but found '{ty}'", all.ty));
-        all = Known::new(joined.inspect_err(|_| names.blame(element))?, size, all.cost + one.cost);
+        let is_printable = all.is_printable && one.is_printable;
+        all = Known {
+            is_printable,
+            ..Known::new(joined.inspect_err(|_| names.blame(element))?, size, all.cost + one.cost)
+        };
     }
     Ok(all)
 }
@@ -275,6 +302,9 @@ fn expand<'a>(it: &Macro<'_>, names: &Names<'_, 'a>) -> Result<Known<'a>, String
         "bind" => vec![Known::variable(over.ty.clone(), over.size.clone())],
         "optMap" | "optFlatMap" => {
             vec![Known::variable(expect(over.ty.clone(), &["optional"])?.inner(), Size::default())]
+        }
+        _ if matches!(it.variables[..], [one, other] if one == other) => {
+            return Err(format!("duplicate variable name: {}", it.variables[0]));
         }
         "sortBy" => vec![names.element(&over)?],
         _ => names.entries(&over)?.into(),
@@ -318,20 +348,41 @@ fn call<'a>(call: &CallExpr, names: &Names<'_, 'a>) -> Result<Known<'a>, String>
     let ty = match (&*name, &types[..], text) {
         ("_?._", [of, _], Some(field)) if of.name == "optional" => of.field(field)?,
         ("_?._", [of, _], Some(field)) => Type::generic("optional", [names.field(&call.args[0], of, field)?]),
+        ("dyn", [_], _) if target.is_none() => Type::ANY,
+        ("jsonpatch.escapeKey", ..) if names.find(PATCHES.0).is_none() => return Err(undeclared("jsonpatch")),
         _ => types::result(&name, if target.is_some() { Use::Method } else { Use::Function }, &types)?,
     };
     // What would fail each time is refused now.
-    match (&*name, text, &last) {
-        ("matches" | "find" | "findAll", Some(text), _) => drop(names.meter.borrow_mut().compiled(text)?),
-        ("bool" | "double" | "duration" | "int" | "timestamp" | "uint", _, Some(value)) => {
-            drop(names.meter.borrow_mut().apply(&name, false, vec![value.clone()])?)
-        }
-        _ => {}
+    let meter = &mut names.meter.borrow_mut();
+    if !matches!(&*name, "matches" | "find" | "findAll") {
+        converted(call, meter)?;
+    } else if let Some(pattern) = target.into_iter().chain(&call.args).nth(1)
+        && let Some(pattern) = constant(pattern, meter)?.as_ref().and_then(Val::as_str)
+    {
+        meter.compiled(pattern)?;
     }
     let numbers: Vec<_> = target.into_iter().chain(&call.args).map(number).collect();
     let (cost, size) =
         Call { name: &name, is_method: target.is_some(), args: &args, numbers: &numbers, root: &names.root }.estimate();
     Ok(Known::new(ty, size, args.iter().map(|arg| arg.cost).sum::<f64>() + cost))
+}
+
+/// The value of a literal, however it is converted.
+fn constant(expression: &Expression, meter: &mut Meter) -> Result<Option<Val<'static>>, String> {
+    match &expression.expr {
+        Expr::Literal(_) => functions::literal(expression).map(Some),
+        Expr::Call(call) => descend(|| converted(call, meter)),
+        _ => Ok(None),
+    }
+}
+
+/// The value of a call that converts a constant.
+fn converted(call: &CallExpr, meter: &mut Meter) -> Result<Option<Val<'static>>, String> {
+    let name = call.func_name.as_str();
+    let (None, [only], true) = (&call.target, &call.args[..], TYPES.contains(&name) || FOLDED.contains(&name)) else {
+        return Ok(None);
+    };
+    constant(only, meter)?.map(|value| meter.apply(name, false, vec![value])).transpose()
 }
 
 /// The whole number that is written out there.
@@ -361,8 +412,8 @@ fn fits(template: &str, values: &[Known<'_>]) -> Result<(), String> {
     }
     for (verb, value) in verbs.zip(values) {
         let takes: &[&str] = match verb {
-            Some('s') if value.ty.name == "object" => return Err("an object can't be formatted as a string".to_owned()),
-            Some('s') => continue,
+            Some('s') if value.is_printable => continue,
+            Some('s') => return Err("a string clause takes no object, optional or type of Kubernetes' own".to_owned()),
             Some('d' | 'o') => &["int", "uint"],
             Some('b') => &["int", "uint", "bool"],
             Some('x' | 'X') => &["int", "uint", "string", "bytes"],

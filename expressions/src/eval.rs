@@ -20,7 +20,7 @@ use crate::{CALL_COST_MAX, COST_MAX, Macro, Made, Val, descend, ident, parse};
 /// The operators that are steps of a path.
 const STEPS: [&str; 3] = ["_[_]", "_[?_]", "_?._"];
 /// Conversions that aren't named as one of [`TYPES`].
-const FOLDED: [&str; 3] = ["duration", "dyn", "timestamp"];
+pub(crate) const FOLDED: [&str; 3] = ["duration", "dyn", "timestamp"];
 /// Source: apiserver `pkg/apis/cel/config.go` MaxEvaluatedMessageExpressionSizeBytes.
 const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 /// How the error of a variable begins.
@@ -256,10 +256,8 @@ impl<'a> Scope<'a> {
 
     /// `None` for `?element` that has no value.
     fn element(&mut self, element: &Expression, is_optional: bool) -> Result<Option<Val<'a>>, String> {
-        Ok(match self.eval(element)? {
-            Val::Optional(value) if is_optional => value.map(Rc::unwrap_or_clone),
-            value => Some(value),
-        })
+        let value = self.eval(element)?;
+        if is_optional { value.unwrapped() } else { Ok(Some(value)) }
     }
 
     fn map(&mut self, entries: &[IdedEntryExpr]) -> Made<'a> {

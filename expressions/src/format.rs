@@ -22,7 +22,7 @@ pub(crate) fn faults(named: &str, text: &str) -> Vec<String> {
         "dns1035Label" => names::dns1035_label(text),
         "qualifiedName" => names::qualified_name(text),
         "labelValue" => names::label_value(text),
-        "uri" => unless(url::is_of_request(text), &format!("parse {text:?}: invalid URI for request")),
+        "uri" => Vec::from_iter(url::of_request(text).err().map(|why| format!("parse {text:?}: {why}"))),
         "uuid" => unless(is_uuid(text, ".*"), "does not match the UUID format"),
         "byte" => unless(is_base64(text), "invalid base64"),
         "date" => unless(is_date(text), "invalid date"),
@@ -51,7 +51,7 @@ pub fn test(format: &str) -> Option<fn(&str) -> bool> {
         "uuid5" => |text| is_uuid(text, ".{12}5...[89abAB].*"),
         "mac" => is_mac,
         "email" => is_email,
-        "uri" => url::is_of_request,
+        "uri" => |text| url::of_request(text).is_ok(),
         "hexcolor" => |text| is_like(text, "#?([0-9a-fA-F]{3}){1,2}"),
         "rgbcolor" => is_color,
         "bsonobjectid" => |text| is_like(text, "[0-9a-fA-F]{24}"),
@@ -75,7 +75,9 @@ fn is_date(text: &str) -> bool {
 
 fn is_time(text: &str) -> bool {
     let clock = r"([01]\d|2[0-3])(:[0-5]\d){2}(.\d+)?([zZ]|[+-]\d\d:\d\d)";
-    text.split_once(['T', 't']).is_some_and(|(date, time)| is_date(date) && is_like(time, clock))
+    // What follows a second `T` isn't looked at.
+    let mut parts = text.split(['T', 't']);
+    parts.next().is_some_and(is_date) && parts.next().is_some_and(|time| is_like(time, clock))
 }
 
 /// It may have zeros before it.
@@ -114,13 +116,15 @@ fn checksum(number: &str, weigh: fn(u32, u32) -> u32) -> u32 {
     number.chars().rev().zip(0..).map(|(digit, place)| weigh(digit.to_digit(10).unwrap_or(10), place)).sum()
 }
 
+const ISBN_GAPS: [char; 6] = ['-', ' ', '\t', '\n', '\x0c', '\r'];
+
 fn is_isbn10(text: &str) -> bool {
-    let number = text.replace([' ', '-'], "");
+    let number = text.replace(ISBN_GAPS, "");
     is_like(&number, r"\d{9}[0-9X]") && checksum(&number, |digit, place| digit * (place + 1)).is_multiple_of(11)
 }
 
 fn is_isbn13(text: &str) -> bool {
-    let number = text.replace([' ', '-'], "");
+    let number = text.replace(ISBN_GAPS, "");
     is_like(&number, r"\d{13}") && checksum(&number, |digit, place| digit * (1 + place % 2 * 2)).is_multiple_of(10)
 }
 
@@ -134,9 +138,11 @@ fn is_email(text: &str) -> bool {
     is_like(text, &MAILBOX)
 }
 
-/// Luhn's check; who issued it isn't looked at.
+/// A known issuer's, by Luhn's check.
 fn is_card(text: &str) -> bool {
     let number = text.replace(|c: char| !c.is_ascii_digit(), "");
     let weigh = |digit, place| if place % 2 == 1 { digit * 2 % 10 + digit / 5 } else { digit };
-    (13..=16).contains(&number.len()) && checksum(&number, weigh).is_multiple_of(10)
+    let issued =
+        r"4\d{12}(\d{3})?|5[1-5]\d{14}|6(011|5\d\d)\d{12}|3[47]\d{13}|3(0[0-5]|[68]\d)\d{11}|(2131|1800|35\d{3})\d{11}";
+    is_like(&number, issued) && checksum(&number, weigh).is_multiple_of(10)
 }

@@ -5,9 +5,9 @@
 
 use kube_cel::cel::objects::Value as Cel;
 
-use crate::descend;
 use crate::meter::Meter;
 use crate::value::{NO_OVERLOAD, Val};
+use crate::{descend, pattern};
 
 /// Digits behind the point, unless a clause says otherwise; and the most that it may ask for.
 const PRECISION: usize = 6;
@@ -22,7 +22,7 @@ impl Meter {
             let (precision, behind) = precision(clause)?;
             let mut letters = behind.chars();
             let made = match letters.next().ok_or("unexpected end of string")? {
-                '%' => "%".to_owned(),
+                '%' if behind.len() == clause.len() => "%".to_owned(),
                 verb => self.clause(verb, precision, &values.next().ok_or("index out of range")?.1)?,
             };
             self.work(made.len())?;
@@ -148,8 +148,9 @@ fn quoted(text: &str) -> String {
     let escaped = |c: char| match "\"\\\x07\x08\x0c\n\r\t\x0b".find(c) {
         Some(at) => format!(r"\{}", &r#""\abfnrtv"#[at..=at]),
         None if c.is_ascii_control() => format!(r"\x{:02x}", u32::from(c)),
-        None if c.is_control() => format!(r"\u{:04x}", u32::from(c)),
-        None => c.to_string(),
+        None if c.is_ascii() || pattern::is_like(c.encode_utf8(&mut [0; 4]), r"[^\pC\pZ]") => c.to_string(),
+        None if c.len_utf16() == 1 => format!(r"\u{:04x}", u32::from(c)),
+        None => format!(r"\U{:08x}", u32::from(c)),
     };
     format!("\"{}\"", text.chars().map(escaped).collect::<String>())
 }

@@ -10,7 +10,7 @@ use cel::common::ast::{CallExpr, Expr, LiteralValue};
 use cel::parser::Expression;
 use kube_cel::KubeCelExt as _;
 use kube_cel::cel::common::ast as theirs;
-use kube_cel::cel::objects::{Map, Value as Cel};
+use kube_cel::cel::objects::{Map, Opaque, Value as Cel};
 use kube_cel::cel::{Context, ExecutionError};
 use serde_json::Value;
 
@@ -22,8 +22,9 @@ use crate::{Made, Val, as_go, descend, ident};
 
 static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default().with_all());
 
-/// The libraries' own types.
-const OPAQUE: [&str; 5] = ["net.IP", "net.CIDR", "kubernetes.Format", "kubernetes.Quantity", "kubernetes.Semver"];
+/// Kubernetes' own types.
+const OPAQUE: [&str; 6] =
+    ["net.IP", "net.CIDR", "kubernetes.Format", "kubernetes.Quantity", "kubernetes.Semver", "kubernetes.URL"];
 /// Of values that get a name or leave an expression, as of JSON that is read.
 const NESTING_MAX: usize = 128;
 
@@ -45,8 +46,13 @@ pub(crate) fn well_known(package: &Expression, name: &str) -> Option<&'static st
     if ident(package) == Some("net") {
         return OPAQUE.into_iter().find(|known| known.strip_prefix("net.") == Some(name));
     }
-    let is_googles = matches!(&package.expr, Expr::Select(select) if ident(&select.operand) == Some("google"));
+    let Expr::Select(select) = &package.expr else { return None };
+    let is_googles = ident(&select.operand) == Some("google") && select.field == "protobuf";
     ["Duration", "Timestamp"].into_iter().find(|known| is_googles && *known == name)
+}
+
+fn opaque_type(value: &dyn Opaque) -> Option<&'static str> {
+    OPAQUE.into_iter().find(|known| *known == value.runtime_type_name())
 }
 
 /// A call's function and receiver: `sets.contains(a, b)` has none, unless `sets` is a variable.
@@ -95,12 +101,15 @@ impl Meter {
         }
         Ok(match (name, &args[..]) {
             ("!_", [value]) => Val::plain(!value.holds()?),
-            ("_==_", [whole, Val::Plain(plain)]) if whole.is_structured() && *plain != Cel::Null => {
+            ("_==_", [one, other]) if is_incomparable(one, other) => {
                 return Err(NO_OVERLOAD.to_owned());
             }
             ("@in", [key, map]) | ("_[?_]", [map, key])
                 if map.is_structured() && map.type_name() == "map" && key.as_str().is_none() =>
             {
+                return Err(NO_OVERLOAD.to_owned());
+            }
+            ("_[?_]", [list, key]) if list.type_name() == "list" && !list.takes_as_index(key) => {
                 return Err(NO_OVERLOAD.to_owned());
             }
             ("_==_" | "_!=_", [one, other]) => Val::plain(self.equal(one, other)? == (name == "_==_")),
@@ -124,9 +133,7 @@ impl Meter {
                 Val::List(Rc::new(self.matches(text, pattern, most)?.into_iter().map(Val::plain).collect()))
             }
             ("find", _) => return Err(NO_OVERLOAD.to_owned()),
-            ("type", [Val::Plain(Cel::Opaque(value))]) => {
-                Val::Type(OPAQUE.into_iter().find(|ty| *ty == value.runtime_type_name()).ok_or(NO_OVERLOAD)?)
-            }
+            ("type", [Val::Plain(Cel::Opaque(value))]) => Val::Type(opaque_type(&**value).ok_or(NO_OVERLOAD)?),
             ("type", [value]) => Val::Type(value.type_name()),
             ("dyn", [value]) | ("bool", [value @ Val::Plain(Cel::Bool(_))]) => value.clone(),
             ("bool", [text]) => Val::plain(match text.as_str() {
@@ -135,7 +142,9 @@ impl Meter {
                 _ => return Err("type conversion error to 'bool'".to_owned()),
             }),
             ("string", [Val::Plain(Cel::Bool(flag))]) => Val::plain(flag.to_string()),
-            ("optional.of", [value]) => Val::optional(Some(value.clone())),
+            ("optional.of", [value]) | ("optional.ofNonZeroValue", [value @ (Val::Optional(_) | Val::Type(_))]) => {
+                Val::optional(Some(value.clone()))
+            }
             ("optional.ofNonZeroValue", [whole]) if matches!(whole.type_name(), "list" | "map") => {
                 Val::optional((whole.len() > 0).then(|| whole.clone()))
             }
@@ -149,10 +158,20 @@ impl Meter {
             }
             ("optional.unwrap" | "unwrapOpt", [list]) => {
                 self.work(list.len())?;
-                let present = |(_, element)| {
-                    if let Val::Optional(value) = element { value.map(Rc::unwrap_or_clone) } else { None }
-                };
-                Val::List(Rc::new(list.entries()?.filter_map(present).collect()))
+                let present = list.entries()?.filter_map(|(_, element)| element.unwrapped().transpose());
+                Val::List(Rc::new(present.collect::<Result<_, _>>()?))
+            }
+            ("indexOf" | "lastIndexOf", [list, element]) if list.type_name() == "list" => {
+                Val::plain(self.index_of(element, list, name == "lastIndexOf")?)
+            }
+            ("sets.contains" | "sets.equivalent" | "sets.intersects", [one, other])
+                if [one, other].map(Val::type_name) == ["list"; 2] =>
+            {
+                Val::plain(match name {
+                    "sets.intersects" => self.has_any(one, other, true)?,
+                    "sets.contains" => !self.has_any(other, one, false)?,
+                    _ => !self.has_any(other, one, false)? && !self.has_any(one, other, false)?,
+                })
             }
             ("sum", [Val::Json(Value::Array(none), schema)])
                 if none.is_empty() && schema["items"]["format"] == "duration" =>
@@ -170,11 +189,12 @@ impl Meter {
         let copies = args.iter().map(|arg| self.for_library(arg, 0)).collect::<Result<Vec<_>, _>>()?;
         as_go::call(name, &copies).unwrap_or_else(|| {
             // The libraries make something of arguments of the wrong type.
-            let types: Vec<_> = args
-                .iter()
-                .map(Val::type_name)
-                .map(|ty| if ty == "opaque" { Type::DYN } else { Type::named(ty) })
-                .collect();
+            let types = Vec::from_iter(args.iter().map(|arg| match arg {
+                Val::Plain(Cel::Opaque(value)) => {
+                    Type::named(opaque_type(&**value).and_then(|name| name.rsplit('.').next()).unwrap_or("opaque"))
+                }
+                other => Type::named(other.type_name()),
+            }));
             types::result(name, if is_method { Use::Method } else { Use::Function }, &types)
                 .map_err(|_| NO_OVERLOAD)?;
             // Its errors quote their arguments, and one is copied for each further turn of a loop.
@@ -284,6 +304,31 @@ impl Meter {
         Ok(false)
     }
 
+    /// Whether any of some elements is in a list, or whether any isn't.
+    fn has_any<'a>(&mut self, elements: &Val<'a>, list: &Val<'a>, is_in: bool) -> Result<bool, String> {
+        for (_, element) in elements.entries()? {
+            self.work(1)?;
+            self.copied(&[&element])?;
+            if self.is_in(&element, list)? == is_in {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The first or last place of an element; -1 if it has none.
+    fn index_of<'a>(&mut self, element: &Val<'a>, list: &Val<'a>, is_last: bool) -> Result<i64, String> {
+        let length = list.len() as i64;
+        for at in (0..length).map(|at| if is_last { length - 1 - at } else { at }) {
+            let Some(other) = list.at(&Val::plain(at)) else { continue };
+            self.copied(&[&other])?;
+            if self.equal(&other, element)? {
+                return Ok(at);
+            }
+        }
+        Ok(-1)
+    }
+
     fn equal<'a>(&mut self, one: &Val<'a>, other: &Val<'a>) -> Result<bool, String> {
         self.work(1)?;
         if one.len() != other.len() {
@@ -343,6 +388,18 @@ impl Meter {
                 Cel::Map(Map { map: members.collect::<Result<HashMap<_, _>, String>>()?.into() })
             }
         })
+    }
+}
+
+/// Whether `==` fails, where with the language's own types it is false.
+fn is_incomparable(one: &Val<'_>, other: &Val<'_>) -> bool {
+    match (one, other) {
+        (_, Val::Plain(Cel::Null)) => false,
+        (Val::Plain(Cel::Opaque(one)), Val::Plain(Cel::Opaque(other))) => {
+            one.runtime_type_name() != other.runtime_type_name()
+        }
+        (Val::Plain(Cel::Opaque(_)), _) => true,
+        _ => one.is_structured() && one.type_name() != other.type_name(),
     }
 }
 

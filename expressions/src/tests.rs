@@ -126,7 +126,7 @@ fn what_is_copied_to_be_read_counts_as_work() {
         "self.keyed.map(key, key)",
         "self.keyed.transformList(key, value, key)",
         "self.keyed == self.keyed",
-        "sets.contains([self.keyed], [])",
+        "sets.contains([self.keyed], [self.keyed])",
     ] {
         for (times, is_spent) in [(100, false), (3000, true)] {
             let mut scope = Scope::default();

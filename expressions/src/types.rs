@@ -210,8 +210,15 @@ impl<'a> Type<'a> {
             || self.name == "optional" && self.inner().is_scalar()
     }
 
-    fn may_be_null(&self) -> bool {
+    pub(crate) fn may_be_null(&self) -> bool {
         matches!(self.name, "object" | "optional") || self.name.starts_with(char::is_uppercase)
+    }
+
+    /// Whether both may stand in one literal. What isn't inferred may be anything.
+    pub(crate) fn is_exactly(&self, other: &Self) -> bool {
+        [self, other].iter().any(|one| one.is_dyn() && !one.is_any())
+            || self.name == other.name
+                && self.parameters.iter().zip(&other.parameters).all(|(one, other)| one.is_exactly(other))
     }
 
     /// The type of what is either; `None` if nothing is.
@@ -220,6 +227,9 @@ impl<'a> Type<'a> {
             if one.name == "_" || other.name == "dyn" || one.name == "null_type" && other.may_be_null() {
                 return Some(other.clone());
             }
+        }
+        if self.name == "type" && other.name == "type" {
+            return Some(self.clone());
         }
         let is_alike = self.name == other.name && (self.name != "object" || std::ptr::eq(self.schema, other.schema));
         let parameters = self.parameters.iter().zip(&other.parameters).map(|(one, other)| one.join(other));
@@ -234,6 +244,11 @@ impl<'a> Type<'a> {
     fn takes(&self, given: &Self, bound: &mut Bound<'a>) -> bool {
         match self.variable() {
             Some(at) => bound[at].join(given).map(|joined| bound[at] = joined).is_some(),
+            // It says nothing against what others have said of a variable.
+            None if given.is_any() => {
+                let is_open = |one: &&Self| one.variable().is_none_or(|at| bound[at].name == "_");
+                Vec::from_iter(self.parameters.iter().filter(is_open)).iter().all(|one| one.takes(given, bound))
+            }
             None if given.is_dyn() => self.parameters.iter().all(|one| one.takes(given, bound)),
             None if self.name == given.name => {
                 self.parameters.iter().zip(&given.parameters).all(|(one, given)| one.takes(given, bound))

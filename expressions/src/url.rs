@@ -58,14 +58,27 @@ impl Url<'_> {
     }
 }
 
-/// Whether a request may name it: it has a scheme, or is an absolute path. Source: `ParseRequestURI`.
-pub(crate) fn is_of_request(text: &str) -> bool {
+/// Fails unless a request may name it: it has a scheme, or is an absolute path. Source: `ParseRequestURI`.
+pub(crate) fn of_request(text: &str) -> Result<(), String> {
     // A hash begins no fragment there: like a caret it may stand in a path, and not in a host.
     let whole = text.replace('#', "^");
     match whole.strip_prefix('/') {
-        Some(path) => parse(&format!("/./{path}")).is_ok(),
-        None => text == "*" || parse(&whole).is_ok_and(|url| !url.scheme.is_empty()),
+        _ if text.is_empty() => Err("empty url".to_owned()),
+        Some(path) => parse(&format!("/./{path}")).map(drop),
+        None if text == "*" || whole.split_once(':').is_some_and(|(scheme, _)| is_scheme(scheme)) => {
+            parse(&whole).map(drop)
+        }
+        None => Err("invalid URI for request".to_owned()),
     }
+}
+
+/// A URL with its scheme in small letters, its path escaped, and no empty fragment. Source: `URL.String`.
+pub(crate) fn rewritten(text: &str) -> Result<String, String> {
+    let url = parse(text)?;
+    let text = if url.fragment.is_empty() { text.trim_end_matches('#') } else { text };
+    let (place, tail) = text.split_at(text.find(['?', '#']).unwrap_or(text.len()));
+    let authority = &place[url.scheme.len()..place.len() - url.path.len()];
+    Ok([&url.scheme.to_ascii_lowercase(), authority, &url.escaped_path(), tail].concat())
 }
 
 /// Takes a URL apart.
@@ -94,7 +107,8 @@ pub fn parse(text: &str) -> Result<Url<'_>, String> {
     }
     // Only what isn't ASCII may be escaped in a host, and the sign before a zone.
     let hides = |escape: &&str| escape.starts_with(|c| ('0'..'8').contains(&c)) && !escape.starts_with("25");
-    if let Some(escape) = host.split('%').skip(1).find(hides) {
+    let zoneless = host.split_once("%25").filter(|_| host.starts_with('[')).map_or(host, |(address, _)| address);
+    if let Some(escape) = zoneless.split('%').skip(1).find(hides) {
         return Err(format!("invalid URL escape \"%{escape:.2}\""));
     }
     let may_be_users = |c: char| c.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(c);
@@ -114,10 +128,17 @@ pub fn parse(text: &str) -> Result<Url<'_>, String> {
 
 /// What follows the name of a host, or its address, which stands in brackets if and only if it is of IPv6.
 fn port_of(host: &str) -> Result<&str, String> {
-    let Some(bracketed) = host.strip_prefix('[') else { return Ok(host.rfind(':').map_or("", |at| &host[at..])) };
+    const INVALID: &str = "invalid IP-literal";
+    let Some(bracketed) = host.strip_prefix('[').filter(|rest| !rest.contains('[')) else {
+        return if host.contains('[') {
+            Err(INVALID.to_owned())
+        } else {
+            Ok(host.rfind(':').map_or("", |at| &host[at..]))
+        };
+    };
     let (address, port) = bracketed.rsplit_once(']').ok_or("missing ']' in host")?;
     let address = address.split_once("%25").map_or(address, |(address, _zone)| address);
-    address.parse::<Ipv6Addr>().map(|_| port).map_err(|_| "invalid IP-literal".to_owned())
+    address.parse::<Ipv6Addr>().map(|_| port).map_err(|_| INVALID.to_owned())
 }
 
 /// What follows the first percent sign that no byte follows.

@@ -123,6 +123,11 @@ impl<'a> Val<'a> {
         if let Self::Plain(Cel::Bool(holds)) = self { Ok(*holds) } else { Err(NO_OVERLOAD.to_owned()) }
     }
 
+    /// What an optional holds.
+    pub(crate) fn unwrapped(self) -> Result<Option<Self>, String> {
+        if let Self::Optional(value) = self { Ok(value.map(Rc::unwrap_or_clone)) } else { Err(NO_OVERLOAD.to_owned()) }
+    }
+
     pub(crate) fn key(&self) -> Result<Key, String> {
         match self {
             Self::Plain(plain) => plain.clone().try_into().ok(),
@@ -158,6 +163,7 @@ impl<'a> Val<'a> {
             Self::List(list) | Self::Merged(list, _) => list.len(),
             Self::Map(map) | Self::Domains(map) => map.len(),
             Self::Plain(Cel::Bytes(bytes)) => bytes.len(),
+            Self::Plain(opaque @ Cel::Opaque(_)) => as_go::opaque::bytes(opaque),
             other => other.as_str().map_or(0, str::len),
         }
     }
@@ -214,6 +220,11 @@ impl<'a> Val<'a> {
             Self::Plain(Cel::Float(index)) => (index >= 0.0 && index.fract() == 0.0).then_some(index as usize),
             _ => None,
         }
+    }
+
+    /// Whether this list can be asked for what stands there, within its bounds or not.
+    pub(crate) fn takes_as_index(&self, place: &Self) -> bool {
+        matches!(place, Self::Plain(Cel::Int(_))) || !self.is_structured() && place.whole_keys().next().is_some()
     }
 
     /// The keys that a number is equal to, whatever its type.

@@ -161,7 +161,8 @@ fn operations(spec: &Value, field: &str, place: &Place<'_>, causes: &mut Causes)
 
 /// What a policy makes of objects.
 fn mutations(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
-    let declared = common(spec, place, causes);
+    let mut declared = common(spec, place, causes);
+    declared.0.push((check::PATCHES.0.to_owned(), check::PATCHES.1));
     operations(spec, "matchConstraints", place, causes);
     for (index, mutation) in items(spec, "/mutations").iter().enumerate() {
         let (kind, place) = (text(mutation, "/patchType"), place.item("mutations", index));
