@@ -66,7 +66,9 @@ static SIGNATURES: LazyLock<HashMap<&str, Vec<Signature>>> = LazyLock::new(|| {
 pub(crate) fn result<'a>(name: &str, used: Use, arguments: &[Type<'a>]) -> Result<Type<'a>, String> {
     let known = SIGNATURES.get(name).ok_or_else(|| undeclared(name))?;
     let fitting = known.iter().filter(|one| one.used == used).filter_map(|one| one.apply(arguments));
-    fitting.reduce(|one, other| one.join(&other).unwrap_or(Type::DYN)).ok_or_else(|| {
+    // Each has type variables of its own, so two results with parameters are never the same: `object[?0]` is `dyn`.
+    let common = |one: Type<'a>, other| one.join(&other).filter(|both| both.parameters.is_empty()).unwrap_or(Type::DYN);
+    fitting.reduce(common).ok_or_else(|| {
         let all: Vec<_> = arguments.iter().map(Type::to_string).collect();
         format!("found no matching overload for '{name}' applied to '({})'", all.join(", "))
     })
@@ -102,12 +104,10 @@ impl Signature {
 
     fn apply<'a>(&self, arguments: &[Type<'a>]) -> Option<Type<'a>> {
         let mut bound = [Type::OPEN; 2];
-        let fits = arguments.len() == self.arguments.len()
-            && self
-                .arguments
-                .iter()
-                .zip(arguments)
-                .all(|(choices, given)| choices.iter().any(|one| one.takes(given, &mut bound)));
+        // What may be anything comes last: it settles only what the others have left open.
+        let pairs = |is_any| self.arguments.iter().zip(arguments).filter(move |(_, given)| given.is_any() == is_any);
+        let takes = |(choices, given): (&Vec<Type<'a>>, _)| choices.iter().any(|one| one.takes(given, &mut bound));
+        let fits = arguments.len() == self.arguments.len() && pairs(false).chain(pairs(true)).all(takes);
         fits.then(|| self.result.with(&bound))
     }
 }
@@ -244,7 +244,6 @@ impl<'a> Type<'a> {
     fn takes(&self, given: &Self, bound: &mut Bound<'a>) -> bool {
         match self.variable() {
             Some(at) => bound[at].join(given).map(|joined| bound[at] = joined).is_some(),
-            // It says nothing against what others have said of a variable.
             None if given.is_any() => {
                 let is_open = |one: &&Self| one.variable().is_none_or(|at| bound[at].name == "_");
                 Vec::from_iter(self.parameters.iter().filter(is_open)).iter().all(|one| one.takes(given, bound))
