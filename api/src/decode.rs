@@ -417,27 +417,18 @@ impl Walker {
             return Ok(());
         }
         let Value::String(text) = &*value else { return Err(self.mismatch(owner, value, "string")) };
-        let parsed = time::parse(text).ok();
-        if parsed == Some((time::ZERO_SECONDS, 0)) {
-            *value = Value::Null;
-            return Ok(());
-        }
-        let parsed =
-            parsed.and_then(
-                |(seconds, nanos)| {
-                    if micro { time::format_micros(seconds, nanos) } else { time::format_seconds(seconds) }
-                },
-            );
-        match parsed {
-            Some(canonical) => {
-                *value = canonical.into();
-                Ok(())
+        let refusal = |why: time::TimeError| {
+            let why = why.to_string();
+            DecodeError::Value(if micro { why.replacen("15:04:05Z07", "15:04:05.000000Z07", 1) } else { why })
+        };
+        *value = match time::parse(text).map_err(refusal)? {
+            (time::ZERO_SECONDS, 0) => Value::Null,
+            (seconds, nanos) => {
+                let canonical = if micro { time::format_micros(seconds, nanos) } else { time::format_seconds(seconds) };
+                canonical.ok_or_else(|| refusal(time::TimeError::out_of_range(text, "year")))?.into()
             }
-            None => {
-                let form = if micro { "2006-01-02T15:04:05.000000Z07:00" } else { "2006-01-02T15:04:05Z07:00" };
-                Err(DecodeError::Value(format!("parsing time {text:?} as {form:?}: cannot parse {text:?} as \"2006\"")))
-            }
-        }
+        };
+        Ok(())
     }
 }
 

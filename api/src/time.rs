@@ -2,7 +2,11 @@
 //!
 //! Always holds: what [`parse`] accepts, Go's `time.RFC3339` accepts.
 
+mod written;
+
 use jiff::Timestamp;
+
+pub use self::written::{TimeError, Written};
 
 /// In seconds since 1970. RFC 3339 can't write what lies before, though a zone may lead there.
 const YEAR_ZERO: i64 = -62_167_219_200;
@@ -10,41 +14,13 @@ const YEAR_ZERO: i64 = -62_167_219_200;
 /// Go's zero time, in seconds since 1970. Kubernetes takes it for none.
 pub const ZERO_SECONDS: i64 = -62_135_596_800;
 
-/// Why a text is no time; the message is Go's.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("parsing time {0:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {0:?} as \"2006\"")]
-pub struct TimeError(String);
-
 /// Seconds since 1970 and nanoseconds of an RFC 3339 time.
 ///
 /// # Errors
-/// If the text isn't in the form of Go's `time.RFC3339`.
+/// If the text isn't in the form of Go's `time.RFC3339`, or tells of the last day of 9999.
 pub fn parse(text: &str) -> Result<(i64, i32), TimeError> {
-    let error = || TimeError(text.to_owned());
-    let bytes = text.as_bytes();
-    // jiff takes more forms than Go does, so the frame is checked first.
-    let frame = b"0000-00-00T00:00:00";
-    let framed = bytes.len() > frame.len()
-        && frame.iter().zip(bytes).all(|(want, have)| if *want == b'0' { have.is_ascii_digit() } else { want == have });
-    let zone = bytes.get(frame.len()..).unwrap_or_default();
-    let fraction = zone.strip_prefix(b".").map_or(0, |rest| rest.iter().take_while(|b| b.is_ascii_digit()).count() + 1);
-    let zone = zone.get(fraction..).unwrap_or_default();
-    let zoned = zone == b"Z" || (zone.len() == 6 && matches!(zone[0], b'+' | b'-') && zone[3] == b':');
-    // Go knows no leap second, and no zone that is more than a day away.
-    if !framed || !zoned || fraction == 1 || bytes[17] > b'5' || zone.get(1..3) > Some(b"24") {
-        return Err(error());
-    }
-    // Go passes over what is less than a nanosecond.
-    let at = if fraction > 10 {
-        [&text[..frame.len() + 10], &text[frame.len() + fraction..]].concat().parse()
-    } else {
-        text.parse()
-    };
-    let at: Timestamp = at.map_err(|_| error())?;
-    let nanos = at.as_nanosecond();
-    let seconds = i64::try_from(nanos.div_euclid(1_000_000_000)).map_err(|_| error())?;
-    let below = i32::try_from(nanos.rem_euclid(1_000_000_000)).map_err(|_| error())?;
-    Ok((seconds, below))
+    let Written { seconds, nanos, .. } = text.parse()?;
+    Timestamp::new(seconds, nanos).map(|_| (seconds, nanos)).map_err(|_| TimeError::out_of_range(text, "day"))
 }
 
 /// `2004-01-01T01:01:01Z`; nothing if out of the calendar's range.

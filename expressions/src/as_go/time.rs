@@ -4,20 +4,19 @@
 
 use std::ops::RangeInclusive;
 
+use api::time::Written;
 use chrono::{DateTime, Datelike as _, FixedOffset, TimeDelta, Timelike as _};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use kube_cel::cel::Value as Cel;
 
 use super::{Answer, OVERFLOW};
+use crate::duration;
 use crate::value::{Made, NO_OVERLOAD, Val};
-use crate::{duration, pattern};
 
 /// The years 1 to 9999, from 1970.
 pub(super) const SECONDS: RangeInclusive<i64> = api::time::ZERO_SECONDS..=253_402_300_799;
 const OUT_OF_RANGE: &str = "timestamp overflow";
-/// Go knows no leap second, no small `t` or `z`, and no blank.
-const RFC_3339: &str = r"\d{4}-\d\d-\d\dT\d\d:\d\d:[0-5]\d([.,]\d+)?(Z|[+-]\d\d:\d\d)";
 
 pub(super) fn call(name: &str, args: &[Cel]) -> Answer {
     Some(match (name, args) {
@@ -25,9 +24,7 @@ pub(super) fn call(name: &str, args: &[Cel]) -> Answer {
         ("duration", [Cel::String(text)]) => duration::of_go(text)
             .and_then(span)
             .ok_or_else(|| "type conversion error from 'string' to 'google.protobuf.Duration'".to_owned()),
-        ("timestamp", [Cel::String(text)]) => DateTime::parse_from_rfc3339(&text.replace(',', "."))
-            .ok()
-            .filter(|_| pattern::is_like(text, RFC_3339))
+        ("timestamp", [Cel::String(text)]) => read(text)
             .map(Cel::Timestamp)
             .ok_or_else(|| "type conversion error from 'string' to 'google.protobuf.Timestamp'".to_owned()),
         ("timestamp", [Cel::Int(seconds)]) => DateTime::from_timestamp(*seconds, 0)
@@ -53,6 +50,13 @@ pub(super) fn call(name: &str, args: &[Cel]) -> Answer {
         (_, [Cel::Timestamp(time), zone @ ..]) if name.starts_with("get") => part(name, time, zone),
         _ => return None,
     })
+}
+
+/// A zone that is a day or more ahead becomes UTC: the library has no such.
+fn read(text: &str) -> Option<DateTime<FixedOffset>> {
+    let Written { seconds, nanos, offset } = text.parse().ok()?;
+    let time = DateTime::from_timestamp(seconds, nanos.unsigned_abs())?;
+    Some(FixedOffset::east_opt(offset).map_or_else(|| time.fixed_offset(), |zone| time.with_timezone(&zone)))
 }
 
 /// A duration as CEL has it, unless it has more nanoseconds than 64 bits hold.
