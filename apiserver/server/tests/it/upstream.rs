@@ -265,7 +265,7 @@ fn what_is_void_is_kept_alike() {
 
 #[test]
 fn rare_faults_of_pods_and_workloads_are_refused_alike() {
-    converse("faults-of-pods", 4);
+    converse("faults-of-pods", 3);
 }
 
 #[test]

@@ -7,6 +7,7 @@
 //! `ValidateServiceClusterIPsRelatedFields` of `pkg/apis/core/validation`.
 
 use api::cidr::Family;
+use api::names;
 use api::status::Cause;
 use serde_json::{Value, json};
 
@@ -113,12 +114,9 @@ impl Stack {
         for (index, address) in self.addresses.iter().enumerate().take(100) {
             let at = format!("{field}[{index}]");
             let expected = self.families.get(index).and_then(|name| family(name));
-            match (family_of(address), expected) {
-                (None, _) => {
-                    let why = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-                    faults.invalid(&at, &json!(address), why);
-                }
-                (Some(found), Some(expected)) if found != expected => {
+            match (names::address(address).first(), family_of(address).zip(expected)) {
+                (Some(why), _) => faults.invalid(&at, &json!(address), why),
+                (_, Some((found, expected))) if found != expected => {
                     let why = format!("expected an {expected} value as indicated by `ipFamilies[{index}]`");
                     faults.invalid(&at, &json!(address), &why);
                 }
