@@ -18,7 +18,7 @@ use crate::meter::{ELEMENT, Meter};
 use crate::schema::listed;
 use crate::types::{self, Type, Use};
 use crate::value::NO_OVERLOAD;
-use crate::{Made, Val, as_go, descend, ident};
+use crate::{Made, Val, as_go, descend, ident, operators};
 
 static LIBRARY: LazyLock<Context<'static>> = LazyLock::new(|| Context::default().with_all());
 
@@ -88,12 +88,19 @@ impl Meter {
         if let Some(format) = args.iter().find_map(Val::unread_format) {
             return Err(format!("Invalid {format} formatted string"));
         }
+        if let Some(made) = operators::apply(name, &args) {
+            return self.work(args.iter().map(Val::len).min().unwrap_or(0) / 16).and(made);
+        }
         if let [text, other] = &args[..]
             && let Some((text, other)) = text.as_str().zip(other.as_str())
         {
             match name {
                 "matches" => return Ok(Val::plain(self.is_match(text, other)?)),
                 "find" => return Ok(Val::plain(self.matches(text, other, 1)?.concat())),
+                "contains" => {
+                    return self.work((text.len() + other.len()) / 16).map(|()| Val::plain(text.contains(other)));
+                }
+                "_+_" => return self.work((text.len() + other.len()) / 2).map(|()| Val::plain([text, other].concat())),
                 "startsWith" => return Ok(Val::plain(text.starts_with(other))),
                 "endsWith" => return Ok(Val::plain(text.ends_with(other))),
                 _ => {}

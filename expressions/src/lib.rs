@@ -22,6 +22,7 @@ pub mod format;
 mod formatting;
 mod functions;
 mod meter;
+mod operators;
 pub mod pattern;
 pub mod schema;
 mod size;

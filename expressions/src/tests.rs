@@ -54,6 +54,18 @@ fn what_is_cheap_to_ask_for_is_not_long_to_price() {
     }
 }
 
+/// To Kubernetes the first costs one, as it doesn't know the types, and the second nothing.
+#[test]
+fn long_texts_that_cost_nothing_to_compare_count_as_work() {
+    let (text, untyped) = (serde_json::Value::from("a".repeat(1 << 20)), serde_json::Value::Null);
+    for body in ["text <= text", "!''.contains(text)"] {
+        let mut scope = Scope::default();
+        scope.set("text", Ok(Val::of(&text, &untyped)));
+        assert_eq!(scope.holds(body), Ok(true));
+        assert!(scope.holds(&format!("lists.range(1000).all(i, {body})")).is_err() && scope.is_overworked(), "{body}");
+    }
+}
+
 #[test]
 fn expressions_share_a_budget_and_lists_grow_in_place() {
     let mut scope = Scope::default();
