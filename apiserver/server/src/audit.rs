@@ -288,6 +288,16 @@ impl Note {
         self.write(Stage::ResponseStarted).await;
     }
 
+    /// Writes that its user holds too much, if there is room: to wait for that would hold more.
+    pub(crate) fn turn_away(&mut self, status: &Status) {
+        let received = self.line(Stage::RequestReceived);
+        (self.shown, self.code) = (Shown::Status(status.to_json()), status.code());
+        let mut lines = received.into_iter().chain(self.line(Stage::ResponseComplete));
+        if lines.try_for_each(|line| self.queue.try_send(line)).is_err() {
+            tracing::debug!(uri = self.uri, "the audit log is behind: a request that was turned away goes unwritten");
+        }
+    }
+
     async fn complete(mut self) {
         self.write(Stage::ResponseComplete).await;
         self.is_owed = false;

@@ -234,7 +234,11 @@ where
         Ok(Some((acted, mode))) => (acted, Some(mode), None),
         own => (user, None, own.err()),
     };
-    let account = app.accounts.of(&user.name)?;
+    let audited = app.audit.as_ref().zip(own.as_ref());
+    let mut note = audited
+        .and_then(|(audit, own)| audit.begin(own, mode.map(|mode| (&user, mode)), &wanted, &parts, place.as_ref()));
+    let account =
+        app.accounts.of(&user.name).inspect_err(|full| note.iter_mut().for_each(|note| note.turn_away(full)))?;
     // What waits for its body, or takes no seat, is bounded by this alone.
     let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts.uri, &parts.headers));
     let is_stream = is_stream(wanted.subresource);
@@ -250,9 +254,6 @@ where
     if is_pretty {
         parts.headers.remove(header::ACCEPT_ENCODING);
     }
-    let audited = app.audit.as_ref().zip(own.as_ref());
-    let mut note = audited
-        .and_then(|(audit, own)| audit.begin(own, mode.map(|mode| (&user, mode)), &wanted, &parts, place.as_ref()));
     if let Some(note) = &mut note {
         Box::pin(note.take_up(remarks)).await;
     }

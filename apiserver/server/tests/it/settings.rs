@@ -1,5 +1,6 @@
 //! What an apiserver may be told besides where it serves: what it encrypts, what it notes.
 
+use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -272,6 +273,24 @@ fn a_request_with_a_timeout_that_is_none_is_audited_too() {
     let cluster = audited("{kind: Policy, omitStages: [RequestReceived], rules: [{level: Metadata, verbs: [list]}]}");
     assert_eq!(Caller::with_certificate(&cluster, "admin").send(&[], "/api/v1/secrets?timeout=soon").0, 400);
     assert_eq!(noted(&cluster, 1)[0]["responseStatus"]["code"], 400);
+}
+
+#[test]
+fn who_is_turned_away_for_the_memory_that_he_holds_is_audited_too() {
+    let policy = "{kind: Policy, omitStages: [RequestReceived],
+        rules: [{level: Metadata, users: [alice], verbs: [list], resources: [{resources: [secrets]}]}]}";
+    let cluster = Cluster::told(&[("policy", policy)], |config, place| {
+        (config.audit, config.user_bytes_max) = (audit_log(place), 128 << 10);
+    });
+    cluster.trust_alice();
+    // A long head is kept for as long as its body doesn't come.
+    let (mut unfinished, mut answer) = (cluster.connect(), [0; 12]);
+    let headers = "Host: h\r\nAuthorization: Bearer s3cret\r\nExpect: 100-continue\r\nContent-Length: 2";
+    write!(unfinished, "POST {SECRETS}?{} HTTP/1.1\r\n{headers}\r\n\r\n", "a".repeat(50_000)).expect("sent");
+    unfinished.read_exact(&mut answer).expect("an answer");
+    assert_eq!(&answer, b"HTTP/1.1 100");
+    assert_eq!(Caller::with_token(&cluster, "s3cret").send(&[], SECRETS).0, 429);
+    assert_eq!(noted(&cluster, 1)[0]["responseStatus"]["code"], 429);
 }
 
 #[test]
