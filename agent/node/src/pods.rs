@@ -359,16 +359,16 @@ impl Owner {
         let room = self.pods.get(uid).filter(|entry| is_asked(&entry.pod)).map(|_| self.room(uid));
         let Some(entry) = self.pods.get_mut(uid) else { return };
         entry.victims.clear();
-        // Its sandbox and its object stay for as long as an action is in flight.
-        if entry.removed || entry.pod.metadata.deletion_timestamp.is_some() {
-            entry.shared.pulling.end();
-        }
         entry.machine.offer(room);
         let begun = Instant::now();
         let step = entry.machine.step(Timestamp::now(), &entry.pod, entry.removed, &entry.observed);
         let took = begun.elapsed();
         entry.rests_until = (took > STEP_QUICK).then(|| begun + took * (1 + STEP_PAUSE));
         entry.wake_at = step.wake_at;
+        // Its sandbox and its object stay for as long as an action is in flight; and it may be evicted for the disk that these fill.
+        if entry.removed || entry.pod.metadata.deletion_timestamp.is_some() || entry.machine.is_ended() {
+            entry.shared.pulling.end();
+        }
         for note in &step.notes {
             self.hands.note(&entry.pod, note);
         }

@@ -81,6 +81,11 @@ fn an_image_is_pulled_from_a_registry() {
     signal("-STOP", registry.child.0.id().into());
     cluster.ok(&[&pod[..], &[&image_flag, "--", "sh", "-c", "echo pulled and run"]].concat());
     cluster.until(&["describe", "pod", "pulled"], |events| events.contains("Still pulling image"));
+    // Nor does it keep pulling for a pod that was ended.
+    let deadline = r#"--overrides={"spec": {"activeDeadlineSeconds": 5}}"#;
+    cluster.ok(&["run", "late", "--restart=Never", deadline, &format!("{image_flag}-late")]);
+    cluster.until(&["describe", "pod", "late"], |events| events.contains("the pod is ending"));
+    shows(&cluster, "late", "{.status.phase} {.status.reason}", "Failed DeadlineExceeded");
     signal("-CONT", registry.child.0.id().into());
     cluster.until(&["get", "pod", "pulled", "-o", "jsonpath={.status.phase}"], |phase| phase == "Succeeded");
     assert_eq!(cluster.ok(&["logs", "pulled"]).trim(), "pulled and run");

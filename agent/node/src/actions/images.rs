@@ -204,7 +204,7 @@ impl Hands {
         if is_private {
             self.note_pulls(|pulls| pulls.begin(name)).await?;
         }
-        let ended = || Err(Failure { reason: "ErrImagePull", message: "the pod is being deleted".to_owned() });
+        let ended = || Err(Failure { reason: "ErrImagePull", message: "the pod is ending".to_owned() });
         let pulled = turn.pull(is_private, self.pull_by(keys, name)).await.unwrap_or_else(ended);
         if let Ok(shown) = &pulled {
             // If that fails the pull stays unfinished, and its image nobody's.
