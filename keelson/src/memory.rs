@@ -11,9 +11,10 @@ const SETTINGS: &str = "_RJEM_MALLOC_CONF";
 /// back three times for each pod, page by page, which takes a tenth of its time.
 pub(crate) const BUSY: &str = "background_thread:true,max_background_threads:1,dirty_decay_ms:1000";
 /// For the apiserver, whose large requests go from thread to thread: what one has freed would wait in each of four arenas a core.
-/// So all share one, with eight locks for each of the small sizes.
-pub(crate) const WANDERING: &str =
-    "background_thread:true,max_background_threads:1,dirty_decay_ms:1000,narenas:1,bin_shards:1-14336:8";
+/// So all share one, with eight locks for each of the small sizes. The pages of a tree that is freed become one stretch, and by default
+/// none is cut up for what is 64 times smaller: the next tree would take new pages, while these wait for their second to end.
+pub(crate) const WANDERING: &str = "background_thread:true,max_background_threads:1,dirty_decay_ms:1000,narenas:1,\
+    bin_shards:1-14336:8,lg_extent_max_active_fit:64";
 /// For controllers, whose threads free what others have decoded: in one arena that is used again sooner.
 pub(crate) const SHARING: &str = "background_thread:true,dirty_decay_ms:1000,narenas:1";
 /// For a node's agent, which mostly waits: the same, and its threads keep nothing for themselves.
