@@ -169,9 +169,14 @@ impl Account {
         self.0.turns.clone().acquire_many_owned(u32::try_from(self.share(count)).ok()?).await.ok()
     }
 
-    /// What is given to who asks for so many turns: one at least, and half of all at most.
+    /// What is given to who asks for so many turns: one at least, and three quarters of all at most. With half, two of the largest
+    /// requests would run at once, whatever they take.
     pub(crate) fn share(&self, turns: usize) -> usize {
-        turns.clamp(1, turns_of(self.0.bytes_max) / 2)
+        turns.clamp(1, self.all_turns() * 3 / 4)
+    }
+
+    pub(crate) fn all_turns(&self) -> usize {
+        turns_of(self.0.bytes_max)
     }
 }
 

@@ -32,7 +32,7 @@ use crate::seats::{self, Seat};
 
 /// Less than this takes some milliseconds at the worst.
 pub(crate) const BYTES_MIN: usize = 32 << 10;
-/// A request takes a turn for so many bytes, or so much [`weight`], and half of its user's at most.
+/// A request takes a turn for so many bytes, or so much [`weight`].
 const BYTES_A_TURN: usize = 256 << 10;
 /// A turn is given up after so long a wait for a webhook or an aggregated server: that may be down, or need a turn of the same user's.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -185,7 +185,9 @@ pub(crate) async fn meet(bytes: usize) -> Result<(), Status> {
     if bytes < BYTES_MIN {
         return Ok(());
     }
-    take_turns(bytes / BYTES_A_TURN, bytes).await?;
+    // Bytes that don't become trees take little more than themselves.
+    let most = WORK.try_with(|state| state.account.all_turns() / 2).unwrap_or(0);
+    take_turns(most.min(bytes / BYTES_A_TURN), bytes).await?;
     go_aside().await;
     Ok(())
 }

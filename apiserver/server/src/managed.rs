@@ -223,14 +223,26 @@ pub(crate) fn with_owners(mut object: Value, apart: Option<&str>) -> Value {
     object
 }
 
+fn is_same_but(one: &Value, other: &Value, fields: &[&str]) -> bool {
+    let [one, other] = [one, other]
+        .map(|map| map.as_object().into_iter().flatten().filter(|(name, _)| !fields.contains(&name.as_str())));
+    one.eq(other)
+}
+
+/// Whether two versions are the same but for these fields of their metadata.
+fn differs_only_in(fields: &[&str], old: &Value, new: &Value) -> bool {
+    is_same_but(&old["metadata"], &new["metadata"], fields) && is_same_but(old, new, &["metadata"])
+}
+
+/// Makes a new version the old one again. It goes first, or there would be three trees.
+fn revert(old: &Value, new: &mut Value) {
+    drop(new.take());
+    *new = old.clone();
+}
+
 /// What is asked for may differ from what is stored and come to the same, by defaults. Then nobody has written.
 /// Source: `fieldmanager.IgnoreManagedFieldsTimestampsTransformer`.
 fn keep_times(old: &Value, new: &mut Value) {
-    fn is_same_but(one: &Value, other: &Value, fields: &[&str]) -> bool {
-        let [one, other] = [one, other]
-            .map(|map| map.as_object().into_iter().flatten().filter(|(name, _)| !fields.contains(&name.as_str())));
-        one.eq(other)
-    }
     /// As they are stored, their order depends on their times.
     fn by_name(owners: &[Value]) -> impl Iterator<Item = &Value> {
         const KEY: [&str; 4] = ["manager", "operation", "apiVersion", "subresource"];
@@ -239,13 +251,12 @@ fn keep_times(old: &Value, new: &mut Value) {
         sorted.into_iter()
     }
     let [was, is] = [old, new].map(|object| meta::items(object, "/metadata/managedFields"));
-    if is_same_but(&old["metadata"], &new["metadata"], &["managedFields", "resourceVersion"])
-        && is_same_but(old, new, &["metadata"])
+    if differs_only_in(&["managedFields", "resourceVersion"], old, new)
         && was != is
         && was.len() == is.len()
         && by_name(was).zip(by_name(is)).all(|(known, owner)| is_same_but(known, owner, &["time"]))
     {
-        *new = old.clone();
+        revert(old, new);
     }
 }
 

@@ -212,7 +212,7 @@ pub(crate) async fn modify_with(
         };
         let mut new = match &mut edit {
             Edit::Made(change) => change(&old)?,
-            Edit::Applied(applied) => Box::pin(applied.onto(app, target, &old)).await?,
+            Edit::Applied(applied) => Box::pin(applied.onto(app, target, &mut old)).await?,
         };
         // Protobuf names them by a number. Without its own, what is stored would differ from its very copy.
         if meta::at(&new, "/metadata/managedFields").is_some() {

@@ -170,6 +170,35 @@ fn watches_that_begin_with_much_and_are_not_read_fill_no_memory() {
     });
 }
 
+/// Each has 400 kB, and its trees 150 MB.
+#[test]
+fn applies_of_the_largest_trees_take_no_more_than_their_user_may_hold() {
+    let (cluster, runtime) = start();
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "boats.sea.example"},
+        "spec": {"group": "sea.example", "scope": "Cluster", "names": {"plural": "boats", "kind": "Boat"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}});
+    cluster.feed(&["create", "-f", "-"], &definition.to_string());
+    cluster.until(&["api-resources", "--api-group=sea.example"], |all| all.contains("boats"));
+    let (before, cargo) = (peak_mib(&cluster), vec![json!({"a": {"a": {"a": {"a": {"a": 1}}}}}); 13_000]);
+    let codes = runtime.block_on(async {
+        let mallory = cluster.client(Some("mallory")).await;
+        let apply = async |number| {
+            let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"name": "a"},
+                "number": number, "cargo": cargo});
+            let request = Request::patch("/apis/sea.example/v1/boats/a?fieldManager=m")
+                .header("content-type", "application/apply-patch+yaml");
+            let answer = mallory.send(request.body(boat.to_string().into_bytes().into()).expect("a request")).await;
+            answer.expect("an answer").status()
+        };
+        futures::future::join_all((0..24).map(apply)).await
+    });
+    let (done, grown) = (codes.iter().filter(|code| code.is_success()).count(), peak_mib(&cluster) - before);
+    println!("{done} applies were done; {grown} MiB more");
+    assert!(done >= 2 && grown < 256, "{grown} MiB more: {codes:?}");
+}
+
 /// How many reads of alice's are answered, one after the other, for each of mallory's patches, which he sends at once.
 async fn reads_a_patch(cluster: &Cluster, media: &str, patch: &Value) -> usize {
     const PATCHES: usize = 24;

@@ -102,7 +102,7 @@ async fn who_needs_more_turns_than_are_free_waits_with_none_and_ahead_of_who_beg
         meet_tree(&stored).await?;
         running.set(running.get() + 1);
         tokio::task::yield_now().await;
-        assert!(begun.get() <= 16 && running.get() <= 2, "{begun:?} have begun, {running:?} run");
+        assert!(begun.get() <= 16 && running.get() == 1, "{begun:?} have begun, {running:?} run");
         begun.set(begun.get() - 1);
         running.set(running.get() - 1);
         Ok(())

@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde_json::{Map, Value};
 
 use super::versions::Versions;
-use super::{complete, keep_times, manager};
+use super::{complete, differs_only_in, keep_times, manager, revert};
 use crate::admission::Admission;
 use crate::app::{App, moment};
 use crate::body::{self, Said};
@@ -43,11 +43,12 @@ pub(crate) async fn apply(
             Err(status) if status == target.not_found() && target.sub.is_none() => {}
             changed => return Ok((StatusCode::OK, changed?)),
         }
-        let (mut owners, mut object) = (Managers::new(), wanted.clone());
-        body::check_identity(target, &mut object)?;
+        let mut owners = Managers::new();
         // There is nobody to be in conflict with.
         ownership::apply(target.schema(), &Value::Null, &wanted, &mut owners, writer, true)
             .map_err(|conflicts| conflicts.to_status())?;
+        let mut object = wanted.clone();
+        body::check_identity(target, &mut object)?;
         others.iter().for_each(|(name, value)| object[name] = value.clone());
         if is_raw {
             body::decode_merged(target, &mut object)?;
@@ -85,10 +86,11 @@ async fn change(app: &Arc<App>, call: &Call, target: &Target, applied: Applied<'
     let prepare = |old: &Value, new: &mut Value, _| {
         let owners = meta::take(new, "/metadata/managedFields");
         // A default that the stored version doesn't keep would make a change of every apply, and its author apply again.
-        let unchanged = target.custom.as_ref().map(|_| without_owners(old)).filter(|old| old == new);
+        let is_unchanged = target.custom.is_some() && differs_only_in(&["managedFields"], old, new);
         complete(target, old, new)?;
-        if let Some(unchanged) = unchanged {
-            *new = unchanged;
+        if is_unchanged {
+            revert(old, new);
+            meta::unset(new, "managedFields");
         }
         kinds::stamp(resource, old, new, writer.now);
         if let Some(owners) = owners {
@@ -103,12 +105,6 @@ async fn change(app: &Arc<App>, call: &Call, target: &Target, applied: Applied<'
     modify_with(app, target, terms, Edit::Applied(applied), prepare).await
 }
 
-fn without_owners(object: &Value) -> Value {
-    let mut bare = object.clone();
-    meta::unset(&mut bare, "managedFields");
-    bare
-}
-
 /// What somebody wants of an object.
 #[derive(Clone, Copy)]
 pub(crate) struct Applied<'a> {
@@ -121,13 +117,22 @@ pub(crate) struct Applied<'a> {
 }
 
 impl Applied<'_> {
-    /// What is stored with what is wanted, and their owners.
-    pub(crate) async fn onto(&self, app: &App, target: &Target, old: &Value) -> Result<Value, Status> {
-        let Self { wanted, is_raw, writer, force } = *self;
-        let (versions, live) = (Versions { app, target }, without_owners(old));
-        let mut owners = managers::read(old);
+    /// What is stored with what is wanted, and their owners. `old` is left as it was, unless this fails.
+    pub(crate) async fn onto(&self, app: &App, target: &Target, old: &mut Value) -> Result<Value, Status> {
+        let owners = managers::read(old);
+        // To merge into a copy without them would take a third more memory.
+        let written = meta::take(old, "/metadata/managedFields");
+        let merged = self.merge(app, target, old, owners).await?;
+        if let Some(written) = written {
+            meta::set(old, "managedFields", written);
+        }
+        Ok(merged)
+    }
+
+    async fn merge(&self, app: &App, target: &Target, live: &Value, mut owners: Managers) -> Result<Value, Status> {
+        let (Self { wanted, is_raw, writer, force }, versions) = (*self, Versions { app, target });
         if target.subresource() == "scale" {
-            scale::begin(target.resource, target.schema(), &live, writer.manager, &mut owners);
+            scale::begin(target.resource, target.schema(), live, writer.manager, &mut owners);
         } else if owners.is_empty() {
             owners = ownership::begin(target.schema(), &divide(target, live.clone()).0, writer);
         }
@@ -135,7 +140,7 @@ impl Applied<'_> {
         let has_foreign = owners.keys().any(|manager| versions.is_foreign(manager));
         let last = has_foreign.then(|| set_aside(&mut owners, writer.manager)).flatten();
         let mut foreign: Managers = owners.extract_if(.., |manager, _| versions.is_foreign(manager)).collect();
-        let mut merge = |force| apply_with_annotation(target.schema(), &live, wanted, &mut owners, writer, force);
+        let mut merge = |force| apply_with_annotation(target.schema(), live, wanted, &mut owners, writer, force);
         let (merged, mut conflicts) = match merge(force) {
             // They are told together with those in other versions.
             Err(conflicts) if has_foreign => (merge(true), conflicts),
@@ -148,16 +153,16 @@ impl Applied<'_> {
         owners.append(&mut foreign);
         if let Some((version, before)) = &last {
             versions.prune(&mut merged, (version, before), &owners).await?;
-            if let Some(his) = owners.get_mut(writer.manager).filter(|_| merged != live) {
+            if let Some(his) = owners.get_mut(writer.manager).filter(|_| merged != *live) {
                 his.time = writer.now.to_owned();
             }
         }
         if target.subresource() == "scale" {
-            scale::settle_applied(target.resource, old, &mut merged)?;
+            scale::settle_applied(target.resource, live, &mut merged)?;
         }
-        lifecycle::check_patched_uid(target.sub.unwrap_or(target.resource), old, &merged)?;
+        lifecycle::check_patched_uid(target.sub.unwrap_or(target.resource), live, &merged)?;
         if has_foreign {
-            conflicts.extend(versions.yield_changes([&live, &merged], &mut owners).await?);
+            conflicts.extend(versions.yield_changes([live, &merged], &mut owners).await?);
             if !force && !conflicts.is_empty() {
                 return Err(conflicts.to_status());
             }
