@@ -281,8 +281,8 @@ fn formatted(format: &str, text: &str) -> Option<Cel> {
         // It is parsed for each read, which costs one; and `0s0s0s…` is a duration.
         _ if text.len() > 256 => None,
         "duration" => as_go::time::span(duration::parse(text)?),
-        "date-time" => as_go::function("timestamp", text).ok(),
-        "date" => as_go::function("timestamp", format!("{text}T00:00:00Z")).ok(),
+        "date-time" => as_go::time::read(text).map(Cel::Timestamp),
+        "date" => as_go::time::read(&format!("{text}T00:00:00Z")).map(Cel::Timestamp),
         _ => None,
     }
 }

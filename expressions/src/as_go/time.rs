@@ -53,7 +53,7 @@ pub(super) fn call(name: &str, args: &[Cel]) -> Answer {
 }
 
 /// A zone that is a day or more ahead becomes UTC: the library has no such.
-fn read(text: &str) -> Option<DateTime<FixedOffset>> {
+pub(crate) fn read(text: &str) -> Option<DateTime<FixedOffset>> {
     let Written { seconds, nanos, offset } = text.parse().ok()?;
     let time = DateTime::from_timestamp(seconds, nanos.unsigned_abs())?;
     Some(FixedOffset::east_opt(offset).map_or_else(|| time.fixed_offset(), |zone| time.with_timezone(&zone)))

@@ -24,7 +24,9 @@ pub(super) fn settle_sources(claim: &mut Value, had_none: bool) {
     }
     match (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned()) {
         (Some(source), None) => drop(spec.insert("dataSourceRef".to_owned(), source)),
-        (None, Some(source)) if meta::text(&source, "/namespace").is_empty() => {
+        (None, Some(mut source)) if meta::text(&source, "/namespace").is_empty() => {
+            // The older type has no such field.
+            meta::take(&mut source, "/namespace");
             spec.insert("dataSource".to_owned(), source);
         }
         _ => {}

@@ -160,11 +160,15 @@ pub(super) fn keep_observed(old: &Value, new: &mut Value) {
     keep(&old["status"], &mut new["status"], "qosClass");
     keep(&old["status"], &mut new["status"], GENERATION);
     let all = new["status"].get_mut("conditions").and_then(Value::as_array_mut);
-    let Some(all) = all.filter(|all| all.iter().any(|one| one.get(GENERATION).is_none())) else { return };
-    let known: HashMap<_, _> =
-        meta::items(old, "/status/conditions").iter().map(|one| (meta::text(one, "/type"), one)).collect();
+    let is_unsaid = |one: &Value| one.get(GENERATION).is_none_or(api::schema::is_zero);
+    let Some(all) = all.filter(|all| all.iter().any(is_unsaid)) else { return };
+    // Several may have one type: they are paired in their order.
+    let mut known: HashMap<_, Vec<_>> = HashMap::new();
+    for one in meta::items(old, "/status/conditions").iter().rev() {
+        known.entry(meta::text(one, "/type")).or_default().push(one);
+    }
     for one in all {
-        if let Some(was) = known.get(meta::text(one, "/type")).copied() {
+        if let Some(was) = known.get_mut(meta::text(one, "/type")).and_then(Vec::pop) {
             keep(was, one, GENERATION);
         }
     }

@@ -259,6 +259,11 @@ fn rare_turns_of_a_life_are_taken_alike() {
 }
 
 #[test]
+fn what_random_objects_met_is_answered_alike() {
+    converse("chance", 0);
+}
+
+#[test]
 fn what_is_void_is_kept_alike() {
     converse("voids", 1);
 }

@@ -18,6 +18,11 @@ fn quoted<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     names.into_iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ")
 }
 
+/// Of a noun, for so many.
+fn ending(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
+
 /// `container "a"`, `containers "a", "b"`; nothing if there are none.
 fn who<'a>(what: &str, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let names: Vec<&str> = names.into_iter().collect();
@@ -45,7 +50,7 @@ pub(super) fn faults(pod: &Value, demand: Demand) -> Vec<(String, String)> {
         (_, detail) => faults.extend(detail.map(|detail| (reason.to_owned(), detail))),
     };
     if demand.level >= Level::Baseline {
-        tell("forbidden AppArmor profile", app_armor(pod));
+        app_armor(pod, &mut tell);
         baseline(&pod["spec"], demand, &mut tell);
         tell("seccompProfile", (demand.minor < 19).then(|| seccomp_annotations(pod)).flatten());
     }
@@ -94,12 +99,20 @@ fn se_linux(spec: &Value, demand: Demand) -> Option<String> {
     Some(format!("{setters} set forbidden securityContext.seLinuxOptions: {}", what.join("; ")))
 }
 
-fn app_armor(pod: &Value) -> Option<String> {
-    let is_annotated = string_map(pod, "/metadata/annotations")
-        .any(|(key, value)| key.starts_with(APP_ARMOR) && value == "unconfined");
-    let who = setters(&pod["spec"], |one| text(one, "/securityContext/appArmorProfile/type") == "Unconfined");
-    who.or_else(|| is_annotated.then(|| "annotation".to_owned()))
-        .map(|who| format!("{who} must not set AppArmor profile type to \"Unconfined\""))
+fn app_armor(pod: &Value, tell: &mut impl FnMut(&str, Option<String>)) {
+    let open = string_map(pod, "/metadata/annotations")
+        .filter(|(key, value)| key.starts_with(APP_ARMOR) && *value == "unconfined");
+    let mut values: Vec<String> = open.map(|(key, value)| format!("{key}={value:?}")).collect();
+    let annotations = (!values.is_empty()).then(|| format!("annotation{}", ending(values.len())));
+    let fields = setters(&pod["spec"], |one| text(one, "/securityContext/appArmorProfile/type") == "Unconfined");
+    if fields.is_some() {
+        values.insert(0, "Unconfined".to_owned());
+    }
+    if !values.is_empty() {
+        let who = Vec::from_iter(fields.into_iter().chain(annotations)).join(" and ");
+        let detail = format!(r#"{who} must not set AppArmor profile type to "{}""#, values.join(r#"", ""#));
+        tell(&format!("forbidden AppArmor profile{}", ending(values.len())), Some(detail));
+    }
 }
 
 /// Before 1.19 a profile was named by annotations. The field that came then is held against those versions too, unlike in Kubernetes.
@@ -112,8 +125,7 @@ fn seccomp_annotations(pod: &Value) -> Option<String> {
     let open =
         string_map(pod, "/metadata/annotations").filter(|(key, value)| *value == "unconfined" && is_of_seccomp(key));
     let open: Vec<String> = open.map(|(key, value)| format!("{key}={value:?}")).collect();
-    (!open.is_empty())
-        .then(|| format!("forbidden annotation{} {}", if open.len() > 1 { "s" } else { "" }, open.join(", ")))
+    (!open.is_empty()).then(|| format!("forbidden annotation{} {}", ending(open.len()), open.join(", ")))
 }
 
 /// Where a container has its node's agent send requests, if not to its own pod.
@@ -174,23 +186,18 @@ fn baseline(spec: &Value, demand: Demand, tell: &mut impl FnMut(&str, Option<Str
         let volumes = items(spec, "/volumes").iter().filter(|volume| volume.get("hostPath").is_some());
         tell("hostPath volumes", who("volume", volumes.map(|volume| text(volume, "/name"))));
     }
-    let mut ports: Vec<i64> = containers(spec)
+    // In the order of the alphabet, as there.
+    let ports: BTreeSet<String> = containers(spec)
         .flat_map(|container| items(container, "/ports"))
-        .filter_map(|port| port.get("hostPort").and_then(Value::as_i64).filter(|port| *port != 0))
+        .filter_map(|port| port["hostPort"].as_i64().filter(|port| *port != 0).map(|port| port.to_string()))
         .collect();
-    ports.sort_unstable();
     let users = those(spec, |c| items(c, "/ports").iter().any(|p| p.get("hostPort").is_some_and(|port| *port != 0)));
-    let shown: Vec<String> = ports.iter().map(ToString::to_string).collect();
-    let ending = if ports.len() == 1 { "" } else { "s" };
-    let verb = if users.as_ref().is_some_and(|users| users.starts_with("containers")) { "use" } else { "uses" };
-    tell("hostPort", users.map(|users| format!("{users} {verb} hostPort{ending} {}", shown.join(", "))));
+    let using = |who: String| format!("{who} {}", if who.starts_with("containers") { "use" } else { "uses" });
+    let shown = format!("hostPort{} {}", ending(ports.len()), Vec::from_iter(ports).join(", "));
+    tell("hostPort", users.map(|users| format!("{} {shown}", using(users))));
     let probing = those(spec, |container| demand.minor >= 34 && probed_hosts(container).next().is_some());
-    tell(
-        "probe or lifecycle host",
-        probing.map(|who| {
-            format!("{who} uses probe or lifecycle host {}", quoted(containers(spec).flat_map(probed_hosts)))
-        }),
-    );
+    let hosts = who("probe or lifecycle host", BTreeSet::from_iter(containers(spec).flat_map(probed_hosts)));
+    tell("probe or lifecycle host", probing.zip(hosts).map(|(who, hosts)| format!("{} {hosts}", using(who))));
     let privileged = those(spec, |container| is(container, &context("privileged"), true));
     tell("privileged", privileged.map(|who| format!("{who} must not set securityContext.privileged=true")));
     let unmasked = those(spec, |container| !matches!(text(container, &context("procMount")), "" | "Default"));

@@ -54,15 +54,24 @@ pub(super) fn check(old: &Value, new: &Value, causes: &mut Causes) {
     }
     revived(old, status, causes);
     claims(old, status, causes);
-    let asked = asked(old);
     if let Some(extended) = status.get("extendedResourceClaimStatus") {
-        extended_claim(&asked, extended, causes);
+        extended_claim(&asked(old, &["containers", "initContainers"]), extended, causes);
     }
-    let of_status = Place::OBJECT.field("status");
-    for list in ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"] {
-        for (index, one) in status[list].as_array().into_iter().flatten().enumerate() {
+    let (of_status, is_windows) = (Place::OBJECT.field("status"), text(old, "/spec/os/name") == "windows");
+    let lists = [
+        ("containerStatuses", &["containers"][..]),
+        ("initContainerStatuses", &["initContainers"]),
+        ("ephemeralContainerStatuses", &[]),
+    ];
+    for (list, of) in lists {
+        let Some(all) = status[list].as_array() else { continue };
+        let asked = asked(old, of);
+        for (index, one) in all.iter().enumerate() {
             let place = of_status.item(list, index);
             container(&asked, one, &place, causes);
+            if is_windows && !one["user"]["linux"].is_null() {
+                causes.forbidden(place.field("user.linux"), "cannot be set for a windows pod");
+            }
             if list == "ephemeralContainerStatuses" && !items(one, "/allocatedResourcesStatus").is_empty() {
                 causes.forbidden(place.field("allocatedResourcesStatus"), "must not be specified in container status");
             }
@@ -121,7 +130,8 @@ fn restarts(container: &Value, of_pod: &str, code: &Value) -> bool {
 /// What each container asks for: resources by their names, and `claim:NAME[/REQUEST]`.
 type Asked<'a> = HashMap<&'a str, HashSet<String>>;
 
-fn asked(pod: &Value) -> Asked<'_> {
+/// Of the containers in these lists of a pod's.
+fn asked<'a>(pod: &'a Value, lists: &[&str]) -> Asked<'a> {
     let of_claim = |claim: &Value| match (text(claim, "/name"), text(claim, "/request")) {
         (name, "") => format!("claim:{name}"),
         (name, request) => format!("claim:{name}/{request}"),
@@ -130,7 +140,7 @@ fn asked(pod: &Value) -> Asked<'_> {
         let resources = string_map(one, "/resources/requests").map(|(name, _)| name.to_owned());
         (text(one, "/name"), resources.chain(items(one, "/resources/claims").iter().map(of_claim)).collect())
     };
-    items(pod, "/spec/containers").iter().chain(items(pod, "/spec/initContainers")).map(of_container).collect()
+    lists.iter().filter_map(|list| pod["spec"][list].as_array()).flatten().map(of_container).collect()
 }
 
 /// As whom a container runs, and how the devices fare that it asked for.

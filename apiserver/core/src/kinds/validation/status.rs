@@ -28,9 +28,9 @@ pub(super) fn check(resource: &Resource, part: Part, old: &Value, new: &Value, c
     if resource.group == "apps"
         && let Some(was) = old["status"]["collisionCount"].as_i64()
     {
-        let now = status["collisionCount"].as_i64().unwrap_or(0);
-        if now < was {
-            causes.invalid("status.collisionCount", &now.into(), "cannot be decremented");
+        let now = status["collisionCount"].as_i64();
+        if now < Some(was) {
+            causes.invalid("status.collisionCount", &now.unwrap_or(0).into(), "cannot be decremented");
         }
     }
     by_type(resource, status, causes);
