@@ -1,4 +1,4 @@
-//! The same answers as kube-apiserver's, thousands of times: to [`variations`] of every kind, to all [`methods`], to [`expressions`] and their
+//! The same answers as kube-apiserver's, thousands of times: to [`variations`] and [`grafts`] of every kind, to all [`methods`], to [`expressions`] and their
 //! [`costs`], of its [`roles`] and its [`openapi`] documents, and in [`talk`]s, some of them under other [`settings`].
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
@@ -12,6 +12,7 @@ mod answer;
 mod costs;
 mod expressions;
 mod gnostic;
+mod grafts;
 mod methods;
 mod openapi;
 mod roles;
@@ -44,6 +45,11 @@ fn folder() -> PathBuf {
 #[test]
 fn objects_are_completed_and_refused_alike() {
     compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 223, variations::answers);
+}
+
+#[test]
+fn objects_with_parts_of_others_are_completed_and_refused_alike() {
+    compare("grafts", &["ServiceAccount", "TaintNodesByCondition"], 0, grafts::answers);
 }
 
 #[test]

@@ -132,6 +132,7 @@ fn attachment(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         }
         (Some(_), Some(_)) => {
             causes.forbidden(at_source, "must specify exactly one of inlineVolumeSpec and persistentVolumeName");
+            causes.pass_over(at_source.field("inlineVolumeSpec"));
         }
         (Some(name), None) if name == "" => {
             causes.required(at_source.field("persistentVolumeName"), "must specify non empty persistentVolumeName");

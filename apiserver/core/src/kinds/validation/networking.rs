@@ -92,13 +92,19 @@ pub(super) fn path(one: &Value, place: &Place<'_>, causes: &mut Causes) {
 fn backend(one: &Value, place: &Place<'_>, causes: &mut Causes) {
     let why = match (one.get("service"), one.get("resource")) {
         (None, None) => "resource or service backend is required",
-        (Some(_), Some(_)) => "cannot set both resource and service backends",
+        (Some(_), Some(_)) => {
+            causes.pass_over(place.field("service"));
+            "cannot set both resource and service backends"
+        }
         (None, Some(resource)) => return object(resource, &place.field("resource"), causes),
         (Some(service), None) => {
             let port = &service["port"];
             match (text(port, "/name").is_empty(), port["number"].as_i64().unwrap_or(0) == 0) {
                 (true, true) => return causes.required(place, "port name or number is required"),
-                (false, false) => "cannot set both port name & port number",
+                (false, false) => {
+                    causes.pass_over(place.field("service").field("port"));
+                    "cannot set both port name & port number"
+                }
                 _ => return,
             }
         }

@@ -62,28 +62,37 @@ pub(super) fn api_version(both: &str) -> Vec<String> {
 
 /// What an autoscaler goes by: the type names the only source.
 pub(super) fn metric(one: &Value, place: &Place<'_>, causes: &mut Causes) {
+    /// In the order in which Kubernetes looks for one.
     const TYPES: [(&str, &str); 5] = [
-        ("ContainerResource", "containerResource"),
         ("External", "external"),
         ("Object", "object"),
         ("Pods", "pods"),
         ("Resource", "resource"),
+        ("ContainerResource", "containerResource"),
     ];
     let kind = text(one, "/type");
     if kind.is_empty() {
         causes.required(place.field("type"), "must specify a metric source type");
     }
-    let Some((_, own)) = TYPES.iter().find(|(name, _)| *name == kind) else {
-        return causes.unsupported(place.field("type"), kind, &TYPES.map(|(name, _)| name));
-    };
-    let Some(source) = one.get(*own) else {
-        return causes.required(place.field(own), "must populate information for the given metric source");
-    };
-    for (_, other) in TYPES.iter().filter(|(_, other)| other != own && one.get(*other).is_some()) {
-        causes.forbidden(place.field(other), "must populate the given metric source only");
+    let own = TYPES.iter().find(|(name, _)| *name == kind).map(|(_, own)| *own);
+    match own {
+        None => {
+            let mut known = TYPES.map(|(name, _)| name);
+            known.sort_unstable();
+            causes.unsupported(place.field("type"), kind, &known);
+        }
+        Some(own) if one.get(own).is_none() => {
+            causes.required(place.field(own), "must populate information for the given metric source");
+        }
+        Some(_) => {}
     }
-    let of_source = place.field(own);
-    target(kind, &source["target"], &of_source.field("target"), causes);
+    let sources = Vec::from_iter(TYPES.into_iter().filter(|(_, source)| one.get(source).is_some()));
+    let Some(((kind, first), others)) = sources.split_first() else { return };
+    for (_, source) in sources.iter().filter(|(_, source)| !others.is_empty() && Some(*source) != own) {
+        causes.forbidden(place.field(source), "must populate the given metric source only");
+    }
+    others.iter().for_each(|(_, source)| causes.pass_over(place.field(source)));
+    target(kind, &one[first]["target"], &place.field(first).field("target"), causes);
 }
 
 /// What a container uses is one of a few things.

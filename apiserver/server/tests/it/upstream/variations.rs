@@ -52,8 +52,11 @@ fn subject(object: Value) -> Subject {
     Subject { name, resource, collection, object }
 }
 
-/// All that may be done to an object, each with its name.
-fn changes(object: &Value) -> Vec<(String, Value)> {
+/// Objects that were changed, each with a name that begins with the place.
+pub(super) type Changes = Vec<(String, Value)>;
+
+/// All that may be done to one field of an object.
+fn changes(object: &Value) -> Changes {
     let mut places = Vec::new();
     walk(object, "", &mut places);
     let mut out = Vec::new();
@@ -118,13 +121,21 @@ fn walk(value: &Value, place: &str, out: &mut Vec<String>) {
 
 /// What a server says to every case.
 pub(super) async fn answers(server: &Server) -> Answers {
+    answers_to(server, |_, object| changes(object)).await
+}
+
+/// The same for any changes of a subject's object, as it is to be made or as it was.
+pub(super) async fn answers_to(server: &Server, changes: impl Fn(&Subject, &Value) -> Changes) -> Answers {
     for namespace in ["default", "team-limits"] {
         server.json("POST", "/api/v1/namespaces", &json!({"metadata": {"name": namespace}})).await;
     }
     let (subjects, mut answers) = (subjects(), Answers::new());
-    for Subject { name, collection, object, .. } in &subjects {
+    for subject @ Subject { name, collection, object, .. } in &subjects {
         let is_read = |how: &str| object["kind"] == "Node" || !how.starts_with("/status");
-        answers.extend(vary(server, &format!("create {name}"), ("POST", collection), object, is_read).await);
+        answers.extend(
+            vary(server, &format!("create {name}"), ("POST", collection), (object, changes(subject, object)), is_read)
+                .await,
+        );
     }
     let named = subjects.iter().filter(|one| one.object["metadata"]["name"].is_string());
     for Subject { name, collection, object, .. } in named.clone() {
@@ -134,14 +145,16 @@ pub(super) async fn answers(server: &Server) -> Answers {
     }
     // Controllers within kube-apiserver say at once what they think of some.
     server.settle().await;
-    for Subject { name, collection, object, .. } in named {
+    for subject @ Subject { name, collection, object, .. } in named {
         let path = format!("{collection}/{}", object["metadata"]["name"].as_str().expect("a name"));
         let mut made = server.json("GET", &path, &Value::Null).await.body;
         for field in ["uid", "creationTimestamp", "managedFields"] {
             made["metadata"].as_object_mut().expect("metadata").remove(field);
         }
         let is_read = |how: &str| !how.contains("resourceVersion") && !how.starts_with("/status");
-        answers.extend(vary(server, &format!("change {name}"), ("PUT", &path), &made, is_read).await);
+        answers.extend(
+            vary(server, &format!("change {name}"), ("PUT", &path), (&made, changes(subject, &made)), is_read).await,
+        );
         let table = Builder::new().uri(&path).header("accept", "application/json;as=Table;v=v1;g=meta.k8s.io");
         let shown = server
             .ask(table, String::new())
@@ -153,7 +166,12 @@ pub(super) async fn answers(server: &Server) -> Answers {
         if let Some(status) = object.get("status") {
             made["status"] = status.clone();
             let (name, path) = (format!("observe {name}"), format!("{path}/status"));
-            answers.extend(vary(server, &name, ("PUT", &path), &made, |how| how.starts_with("/status/")).await);
+            answers.extend(
+                vary(server, &name, ("PUT", &path), (&made, changes(subject, &made)), |how| {
+                    how.starts_with("/status/")
+                })
+                .await,
+            );
         }
     }
     answers
@@ -165,12 +183,12 @@ async fn vary(
     server: &Server,
     name: &str,
     (method, path): (&str, &str),
-    object: &Value,
+    (object, changes): (&Value, Changes),
     is_read: impl Fn(&str) -> bool,
 ) -> Answers {
     let path = format!("{path}?dryRun=All");
     let usual = server.json(method, &path, object).await.facts();
-    let changes = changes(object).into_iter().filter(|(how, _)| is_read(how));
+    let changes = changes.into_iter().filter(|(how, _)| is_read(how));
     let asked = stream::iter(changes).map(async |(how, body)| {
         let answer = server.json(method, &path, &body).await;
         let mut facts = answer.facts();
