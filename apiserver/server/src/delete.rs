@@ -1,8 +1,9 @@
 //! Deletions: of an object, or of all that a selector picks.
 
+mod sweep;
+
 use std::sync::{Arc, OnceLock};
 
-use api::resources;
 use api::status::Status;
 use apiserver_core::lifecycle::{self, Deletion};
 use apiserver_core::options::{DeleteOptions, ListOptions};
@@ -11,6 +12,7 @@ use futures::StreamExt as _;
 use http::{Response, StatusCode, header};
 use serde_json::{Value, json};
 
+pub(crate) use self::sweep::Sweep;
 use crate::app::{App, moment};
 use crate::http::{Body, Call, reply_outcome};
 use crate::judges::Judges;
@@ -27,7 +29,7 @@ const BYTES_AT_ONCE: usize = 256 << 10;
 /// `DELETE` of an object.
 pub(crate) async fn delete(app: &Arc<App>, call: &Call, target: &Target) -> Result<Response<Body>, Status> {
     let (resource, view, options) = (target.resource, view(call, target, "delete")?, delete_options(call, target)?);
-    let (deleted, gone) = remove_for(app, call, target, &options).await?;
+    let (deleted, gone) = remove_by(app, Some(call), target, &options).await?;
     // An object that lingers is shown; one that is gone is confirmed.
     if !gone || kinds::is_shown_when_gone(resource) {
         // Who asks in the oldest way for dependents to go too is told that this takes a while.
@@ -41,36 +43,6 @@ pub(crate) async fn delete(app: &Arc<App>, call: &Call, target: &Target) -> Resu
     let details: Value = details.into_iter().filter(|(_, value)| !value.is_empty()).collect();
     let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details});
     Ok(reply_outcome(StatusCode::OK, &status, call.header(header::ACCEPT)))
-}
-
-/// Deletes an object for a user, if all who have a say in it agree.
-async fn remove_for(
-    app: &Arc<App>,
-    call: &Call,
-    target: &Target,
-    options: &DeleteOptions,
-) -> Result<(Value, bool), Status> {
-    let removed = remove_by(app, Some(call), target, options).await?;
-    if removed.1 && !options.dry_run && claims::may_claim(target.resource) {
-        Box::pin(remove_endpoints(app, target)).await;
-    }
-    Ok(removed)
-}
-
-/// Those of a Service that is gone; nobody owns the ones that were made by hand. Source: the Service registry's `afterDelete`.
-pub(crate) async fn remove_endpoints(app: &Arc<App>, service: &Target) {
-    let Some(endpoints) = resources::find("", "v1", "endpoints") else { return };
-    // The deletion may have been long ago, if its answer was lost: then they are its successor's.
-    if matches!(app.storage.get(&service.key()).await, Ok(Some(_))) {
-        return;
-    }
-    let target = Target::of(endpoints, &service.namespace, service.name());
-    match remove(app, &target, &DeleteOptions::default()).await {
-        Err(error) if error.code() != 404 => {
-            tracing::warn!(%error, key = target.key(), "deleting a Service's Endpoints")
-        }
-        _ => {}
-    }
 }
 
 fn delete_options(call: &Call, target: &Target) -> Result<DeleteOptions, Status> {
@@ -136,10 +108,14 @@ async fn remove_by(
         if options.dry_run {
             return Ok((marked.unwrap_or(old), gone));
         }
+        let sweep = gone.then(|| Sweep::behind(app, target)).flatten();
         let written = match &marked {
             Some(marked) if gone => Box::pin(mark_and_remove(app, target, current.revision, &old, marked)).await?,
             marked => commit(app, target, current.revision, &old, marked.as_ref()).await?,
         };
+        if let Some(sweep) = sweep {
+            sweep.finish().await;
+        }
         match written {
             Ok(revision) => {
                 let mut result = marked.unwrap_or(old);
@@ -233,13 +209,13 @@ pub(crate) async fn delete_collection(app: &Arc<App>, call: &Call, target: &Targ
         held.grow_alone(read::bytes_of(&items))?;
         let largest = items.iter().map(|item| large::weight(&item.value)).fold(1, usize::max);
         let at_once = (BYTES_AT_ONCE / largest).clamp(1, AT_ONCE);
-        // After a failure none begins, and those that have begun end: a Service would leave its Endpoints.
+        // After a failure none begins, and those that have begun end.
         let failure = OnceLock::new();
         let deleting =
             futures::stream::iter(items.into_iter().take_while(|_| failure.get().is_none())).map(async |item| {
                 large::meet_tree(&item.value).await?;
                 let object = conversion::decode(app, target, &item).await?;
-                match remove_for(app, call, &target.one(&object), options).await {
+                match remove_by(app, Some(call), &target.one(&object), options).await {
                     // But for the case that somebody else was faster.
                     Err(status) if status.code() != 404 => Err(status),
                     _ => Ok(object),

@@ -250,16 +250,15 @@ pub(crate) async fn modify_with(
         }
         let written_as = keep_spec(target, &current, &mut new)?.unwrap_or(written_as);
         let along = (fence.clone(), quotas.writes.clone());
+        let sweep = is_finished.then(|| delete::Sweep::behind(app, target)).flatten();
         let committed = commit(app, written_as, &current, old, (new, apart), along, is_apply).await;
         // Its namespace's turn at the quotas: the next deletion needs it, and nobody is to wait for a webhook of ours.
         drop(quotas);
+        if let Some(sweep) = sweep {
+            sweep.finish().await;
+        }
         match committed {
-            Ok(written) => {
-                if is_finished && claims::may_claim(resource) {
-                    Box::pin(delete::remove_endpoints(app, target)).await;
-                }
-                Ok(shown(written).await.map_or_else(Turn::Failed, Turn::Written))
-            }
+            Ok(written) => Ok(shown(written).await.map_or_else(Turn::Failed, Turn::Written)),
             Err(StorageError::Moved) => Ok(Turn::Overtaken(Some(current))),
             Err(StorageError::Conflict(now)) => Ok(Turn::Overtaken(now)),
             Err(StorageError::Fenced(revision)) => Ok(Turn::Failed(fence.map_or_else(

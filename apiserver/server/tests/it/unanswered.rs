@@ -218,6 +218,21 @@ fn hangs_up_and_is_noted(bytes: usize) {
     assert_eq!(json!(told.map(|path| event.pointer(path))), json!(["ResponseComplete", 504, "unseen", "allow"]));
 }
 
+#[test]
+fn who_hangs_up_on_the_deletion_of_a_service_leaves_no_endpoints() {
+    let (cluster, relay) = watching_alice();
+    let (services, endpoints) = ("/api/v1/namespaces/default/services", "/api/v1/namespaces/default/endpoints");
+    let metadata = json!({"name": "by-hand"});
+    assert_eq!(post(&cluster, services, &json!({"metadata": metadata, "spec": {"ports": [{"port": 80}]}})).0, 201);
+    assert_eq!(post(&cluster, endpoints, &json!({"metadata": metadata})).0, 201);
+    relay.lose(&guard_of("by-hand"));
+    let is_gone = |store: &Store| store.find("services/default/by-hand").is_none();
+    assert!(!is_gone(&Store(&cluster)));
+    hang_up(&cluster, &format!("DELETE {services}/by-hand"), "", is_gone);
+    relay.open();
+    until("they outlast it", || call(&cluster, Method::GET, &format!("{endpoints}/by-hand"), &[], b"").0 == 404);
+}
+
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
 fn define(cluster: &Cluster) {
