@@ -275,9 +275,14 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
     }
 }
 
-/// Whether the server amends a new version: puts back what its writer left out or may not change, or counts something in it.
-pub fn amends_updates(resource: &Resource) -> bool {
-    matches!((resource.group, resource.name), ("", "namespaces" | "services") | ("apps", "daemonsets"))
+/// Whether the server amends a new version: puts back what its writer left out or may not change, or counts or notes something in it.
+pub fn amends_updates(resource: &Resource, part: Part) -> bool {
+    matches!(
+        (resource.group, resource.name, part),
+        ("", "namespaces" | "services", Part::Main)
+            | ("apps", "daemonsets", Part::Main)
+            | ("", "persistentvolumes", Part::Status)
+    )
 }
 
 /// Fields that follow from others, after defaults were applied.

@@ -126,7 +126,7 @@ pub(crate) fn prepare_update(
         meta::set(new, "managedFields", json!([]));
     }
     let said = if part == Part::Main { said(old, new) } else { None };
-    if asked.is_none() && part == Part::Main && kinds::amends_updates(resource) {
+    if asked.is_none() && kinds::amends_updates(resource, part) {
         target.default(asked.insert(new.clone()));
     }
     complete(target, old, new)?;
@@ -197,7 +197,7 @@ impl<'a> Owners<'a> {
     /// What a request needs: only who names them can mean them. And most writers own just what is stored of their change.
     pub(crate) fn of(call: &Call, target: &Target, manager: &'a Manager) -> Self {
         let is_named = memchr::memmem::find(&call.body, b"managedFields").is_some();
-        let is_amended = target.sub.is_none() && kinds::amends_updates(target.resource);
+        let is_amended = kinds::amends_updates(target.resource, part(target));
         if is_named || is_amended || target.subresource() == "scale" || versions::differ(target) {
             Self::Within
         } else {
