@@ -14,11 +14,11 @@
 use std::collections::BTreeSet;
 
 use crate::errors::RequestError;
-use crate::mvcc::{LEASE_BYTES, version_bytes};
+use crate::mvcc::{KEPT_BYTES_MAX, LEASE_BYTES, version_bytes};
 use crate::wire::alarm_request::AlarmAction;
 use crate::wire::command::Request;
 use crate::wire::request_op::Request as Op;
-use crate::wire::{AlarmList, AlarmMember, AlarmRequest, AlarmType, RequestOp, TxnRequest};
+use crate::wire::{AlarmList, AlarmMember, AlarmRequest, AlarmType, PutRequest, RequestOp, TxnRequest};
 
 /// More than any cluster has members; a request may name members that don't exist.
 const ALARMS_MAX: usize = 1024;
@@ -119,20 +119,34 @@ fn changes(request: &Request) -> bool {
 /// count too: etcd forgets them, which leaves a way around the quota.
 #[must_use]
 pub fn cost(request: &Request) -> u64 {
+    let of_put = |put: &PutRequest| version_bytes(put.key.len(), put.value.len());
     match request {
-        Request::Put(put) => version_bytes(put.key.len(), put.value.len()),
-        Request::Txn(txn) => txn_cost(txn),
+        Request::Put(put) => of_put(put),
+        Request::Txn(txn) => heaviest_branch(txn, &of_put),
         Request::LeaseGrant(_) => LEASE_BYTES,
         Request::DeleteRange(_) | Request::Compact(_) | Request::LeaseRevoke(_) | Request::LeaseCheckpoint(_) => 0,
         Request::Auth(_) | Request::Alarm(_) | Request::Vote(_) => 0,
     }
 }
 
-fn txn_cost(txn: &TxnRequest) -> u64 {
+/// Bytes that a request may add beyond its [`cost`]: a put with `ignore_value` writes a value that it doesn't bring.
+///
+/// Each counts as `value_bytes_max`. What its key has now says nothing of what it will have when the request is applied.
+#[must_use]
+pub fn unseen_cost(request: &Request, value_bytes_max: u64) -> u64 {
+    let of_put = |put: &PutRequest| if put.ignore_value { value_bytes_max } else { 0 };
+    match request {
+        Request::Put(put) => of_put(put),
+        Request::Txn(txn) => heaviest_branch(txn, &of_put).min(KEPT_BYTES_MAX as u64),
+        _ => 0,
+    }
+}
+
+fn heaviest_branch(txn: &TxnRequest, of_put: &impl Fn(&PutRequest) -> u64) -> u64 {
     let branch = |ops: &[RequestOp]| -> u64 {
         let costs = ops.iter().map(|op| match &op.request {
-            Some(Op::RequestPut(put)) => version_bytes(put.key.len(), put.value.len()),
-            Some(Op::RequestTxn(inner)) => txn_cost(inner),
+            Some(Op::RequestPut(put)) => of_put(put),
+            Some(Op::RequestTxn(inner)) => heaviest_branch(inner, of_put),
             _ => 0,
         });
         costs.sum()

@@ -26,6 +26,7 @@ mod room;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use apply::KEPT_BYTES_MAX;
 pub use encoding::Encoding;
 pub(crate) use encoding::{encode_event, event_len};
 pub use index::{Changes, Version};

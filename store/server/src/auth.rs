@@ -135,7 +135,7 @@ impl Recognition {
     /// if they differ, it is checked again.
     pub(crate) async fn authenticate(
         &self,
-        engine: &Engine,
+        engine: &Arc<Engine>,
         name: &str,
         password: &str,
     ) -> Result<(String, i64), RequestError> {
@@ -163,7 +163,7 @@ impl Recognition {
         Err(RequestError::AuthOldRevision)
     }
 
-    async fn assign(&self, engine: &Engine, name: &str, revision: u64) -> Result<(String, i64), RequestError> {
+    async fn assign(&self, engine: &Arc<Engine>, name: &str, revision: u64) -> Result<(String, i64), RequestError> {
         // Before the log is troubled with it.
         let signed = self.jwt.as_ref().map(|jwt| jwt.make(name, revision)).transpose()?;
         let secret = secret();

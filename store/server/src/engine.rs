@@ -256,6 +256,10 @@ pub(crate) struct Engine {
     pub(crate) backups: Arc<tokio::sync::Semaphore>,
     /// Bytes of keys, values and leases that may be live here; `None` for any number.
     quota: Option<u64>,
+    /// No request brings a larger value.
+    value_bytes_max: u64,
+    /// What requests under way may add of values that they don't bring.
+    unseen_bytes: Arc<tokio::sync::Semaphore>,
     /// Taken by who raises the alarm about it.
     raising: tokio::sync::Semaphore,
     /// Tells that more than that was applied.
@@ -395,6 +399,8 @@ impl Engine {
             next_copy: AtomicU64::new(0),
             backups: Arc::new(tokio::sync::Semaphore::new(BACKUPS_MAX)),
             quota: config.quota(),
+            value_bytes_max: config.max_request_bytes as u64,
+            unseen_bytes: Arc::new(tokio::sync::Semaphore::new(quota::UNSEEN_BYTES_MAX as usize)),
             raising: tokio::sync::Semaphore::new(1),
             overfull: Notify::new(),
             strict: config.strict_reconfig_check,

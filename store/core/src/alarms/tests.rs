@@ -87,3 +87,13 @@ fn alarms_are_bounded() {
     assert_eq!(one_more, Err(RequestError::Busy));
     assert!(alarms.apply(&request(AlarmAction::Activate, 3, NOSPACE)).is_ok(), "it is raised already");
 }
+
+#[test]
+fn a_value_that_is_kept_counts_as_the_largest_there_can_be() {
+    let keep = || PutRequest { ignore_value: true, ..PutRequest::default() };
+    let keeps = |count| vec![op(Op::RequestPut(keep())); count];
+    let nested = txn(keeps(2), vec![op(Op::RequestTxn(txn(keeps(3), keeps(1))))]);
+    let requests = [Request::Put(keep()), Request::Txn(nested), Request::Txn(txn(keeps(100), Vec::new()))];
+    assert_eq!(requests.map(|request| unseen_cost(&request, 1 << 20) >> 20), [1, 3, 16]);
+    assert!(table().iter().all(|(_, request, ..)| unseen_cost(request, 1 << 20) == 0));
+}

@@ -17,7 +17,7 @@ use crate::wire::{
 };
 
 /// Of the values that the puts of one transaction keep. Each is read and written again by every member, however small the request.
-pub(super) const KEPT_BYTES_MAX: usize = 16 << 20;
+pub(crate) const KEPT_BYTES_MAX: usize = 16 << 20;
 
 /// Values of this command's own changes, in front of the shell's.
 struct Overlay<'a, V> {

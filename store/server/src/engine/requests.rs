@@ -1,5 +1,6 @@
 //! Requests under way: each is proposed, waits for its command to be applied, and is answered once (E1).
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -34,10 +35,9 @@ pub(super) type Answering = oneshot::Sender<Option<(Outcome, Duration)>>;
 
 impl Engine {
     /// Commits somebody's request and returns its answer (E1).
-    pub(crate) async fn propose(&self, asker: &Asker, request: Request) -> Outcome {
+    pub(crate) async fn propose(self: &Arc<Self>, asker: &Asker, request: Request) -> Outcome {
         store_core::mvcc::check::request(&request, usize::MAX)?;
-        self.check_space(&request).await?;
-        self.commit(asker, Command { request: Some(request), ..Command::default() }).await
+        self.commit_within_quota(asker, request).await
     }
 
     /// Commits a change of members that raft needn't know of.

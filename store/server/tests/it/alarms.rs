@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-use etcd_client::Client;
+use etcd_client::{Client, PutOptions, Txn, TxnOp};
+use futures::future::join_all;
 use store_core::wire::alarm_request::AlarmAction;
 use store_core::wire::compare::{CompareResult, CompareTarget, TargetUnion};
 use store_core::wire::request_op::Request as Op;
@@ -119,6 +120,27 @@ async fn a_full_store_takes_puts_again_after_room_was_made_and_the_alarm_ended()
     assert_eq!(gauge("etcd_server_quota_backend_bytes "), QUOTA_BYTES);
     // The deletions are at the compacted revision, which watchers may still ask for.
     assert!(gauge("etcd_mvcc_db_total_size_in_use_in_bytes ") < QUOTA_BYTES / 16, "compaction frees it at once");
+}
+
+/// Each of these requests has 200 bytes, and adds 8 MiB.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn puts_that_keep_their_values_do_not_rush_past_the_quota() {
+    const MIB: usize = 1 << 20;
+    let mut cluster = Cluster::new(1);
+    cluster.members[0].config.quota_backend_bytes = 12 << 20;
+    cluster.start(0);
+    cluster.wait_for_leader().await;
+    let (mut client, keys) = (cluster.client(0).await, Vec::from_iter((0..8).map(|n| format!("k{n}"))));
+    for key in &keys {
+        client.put(key.as_str(), vec![b'x'; MIB], None).await.expect("room for it");
+    }
+    let keep = |key: &String| TxnOp::put(key.as_str(), "", Some(PutOptions::new().with_ignore_value()));
+    let txn = Txn::new().and_then(Vec::from_iter(keys.iter().map(keep)));
+    let answers = join_all((0..40).map(async |_| client.clone().txn(txn.clone()).await)).await;
+    let made = answers.iter().filter(|answer| answer.is_ok()).count();
+    assert!((1..=8).contains(&made), "{} MiB were added", 8 * made);
+    let mut refusals = answers.iter().filter_map(|answer| answer.as_ref().err());
+    assert!(refusals.any(|error| error.to_string().contains(NO_SPACE)));
 }
 
 /// A member with a smaller quota than the others ends puts through any of them.
