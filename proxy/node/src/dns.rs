@@ -106,7 +106,13 @@ impl Server {
 
     /// Changes the zone.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Zone)) {
-        change(&mut self.names.zone.write());
+        let mut zone = self.names.zone.write();
+        change(&mut zone);
+        let cut = zone.take_cut();
+        drop(zone);
+        for (namespace, name) in cut {
+            tracing::warn!(namespace, name, "not all endpoints of this headless service have names: it has too many");
+        }
     }
 
     /// Takes all objects of a new list; from the first time on it answers (D1).
@@ -118,7 +124,7 @@ impl Server {
         let mut zone = self.names.zone.read().emptied();
         services.for_each(|service| zone.set_service(service));
         slices.for_each(|slice| zone.set_slice(slice));
-        *self.names.zone.write() = zone;
+        self.change(|old| *old = zone);
         for (udp, tcp) in self.sockets.drain(..) {
             let udp = Arc::new(udp);
             for _ in 0..READERS {

@@ -59,6 +59,8 @@ pub struct Zone {
     slices: HashMap<(String, String), String>,
     /// Z2: namespace, Service and, of an endpoint, host.
     reverse: HashMap<IpAddr, BTreeSet<(String, String, Option<String>)>>,
+    /// Services that have come to have more records than are published, since that was last asked.
+    cut: BTreeSet<(String, String)>,
 }
 
 /// Which of a name's records are wanted, if it has more than a reply can hold: a Service may have 100,000, and a question costs nothing.
@@ -121,18 +123,23 @@ impl Zone {
     pub fn new(domain: &str) -> Result<Self, ProtoError> {
         let mut domain = Name::from_ascii(domain)?.to_lowercase();
         domain.set_fqdn(true);
-        Ok(Self { domain, namespaces: HashMap::new(), slices: HashMap::new(), reverse: HashMap::new() })
+        Ok(Self::below(domain))
+    }
+
+    fn below(domain: Name) -> Self {
+        let (namespaces, slices, reverse, cut) = Default::default();
+        Self { domain, namespaces, slices, reverse, cut }
     }
 
     /// A zone without Services below the same domain.
     #[must_use]
     pub fn emptied(&self) -> Self {
-        Self {
-            domain: self.domain.clone(),
-            namespaces: HashMap::new(),
-            slices: HashMap::new(),
-            reverse: HashMap::new(),
-        }
+        Self::below(self.domain.clone())
+    }
+
+    /// Namespace and name of each Service that has come to have more records than are published, since the last call.
+    pub fn take_cut(&mut self) -> BTreeSet<(String, String)> {
+        std::mem::take(&mut self.cut)
     }
 
     /// Whether that is the address of the Service that answers for names.
@@ -188,6 +195,9 @@ impl Zone {
         change(entry);
         let now = Published::of(entry.service.as_ref(), entry.slices.values());
         let before = std::mem::replace(&mut entry.published, now);
+        if entry.published.is_cut && !before.is_cut {
+            self.cut.insert((namespace.to_owned(), name.to_owned()));
+        }
         let owned = |host: Option<&str>| (namespace.to_owned(), name.to_owned(), host.map(str::to_owned));
         for (address, host) in before.named_addresses() {
             if let Some(names) = self.reverse.get_mut(&address) {

@@ -45,6 +45,8 @@ pub(super) struct Published {
     pub(super) hosts: BTreeMap<String, Vec<IpAddr>>,
     /// Numbers of each port, with the host that has it.
     pub(super) ports: BTreeMap<PortLabels, BTreeSet<(u16, Option<String>)>>,
+    /// Whether a bound has left something out.
+    pub(super) is_cut: bool,
 }
 
 fn labels(name: Option<&str>, protocol: Option<&str>) -> PortLabels {
@@ -129,6 +131,7 @@ impl Published {
                     servers += slice.ports.len() * slice.endpoints.len();
                     published.add(slice, if servers <= SERVERS_MAX { &slice.ports } else { &[] });
                 }
+                published.is_cut = addresses > ADDRESSES_MAX || servers > SERVERS_MAX;
                 published.put_in_order();
             }
         }

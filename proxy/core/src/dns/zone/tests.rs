@@ -362,6 +362,9 @@ fn many_hosts_with_many_ports_have_addresses_alone() {
     zone.set_slice(&wide);
     let published = &zone.namespaces["default"]["db"].published;
     assert_eq!((published.addresses.len(), published.ports.len()), (100, 0));
+    assert_eq!(zone.take_cut(), [("default".to_owned(), "db".to_owned())].into());
+    zone.set_slice(&wide);
+    assert!(zone.take_cut().is_empty(), "it is told once");
 }
 
 #[test]
@@ -375,6 +378,7 @@ fn the_addresses_of_slices_that_are_too_many_have_no_names() {
     let published = &zone.namespaces["default"]["db"].published;
     assert_eq!(published.addresses.len(), 2 + 250 * 250);
     assert!(published.addresses.is_sorted());
+    assert_eq!(zone.take_cut().len(), 1);
 }
 
 #[test]
