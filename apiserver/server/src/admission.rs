@@ -34,7 +34,7 @@ use crate::read::storage_status;
 use crate::router::Target;
 use crate::storage::{Seen, Stored};
 use crate::webhooks::Credentials;
-use crate::{definitions, entitled, large, read};
+use crate::{access, definitions, entitled, large, read};
 
 /// A namespace's default account is made by a controller: so often it is looked for, and with these pauses.
 const ACCOUNT_TRIES: u32 = 20;
@@ -183,6 +183,16 @@ impl<'a> Admission<'a> {
         self.validate(&Value::Null, whole.as_ref().unwrap_or(new)).await
     }
 
+    /// Why an object is refused that is `invalid`: a role or binding that gives too much away is told that first.
+    pub(crate) async fn refusal(&self, invalid: Status, old: &Value, new: &Value) -> Status {
+        // Of another namespace's roles he is told nothing.
+        let is_in_place = meta::namespace(new) == self.target.namespace;
+        if self.target.resource.group != access::RBAC || invalid.code() != 422 || !is_in_place {
+            return invalid;
+        }
+        Box::pin(access::check_grant(self.app, &self.call.user, self.target, old, new)).await.err().unwrap_or(invalid)
+    }
+
     /// Refuses a valid object that its author may not write, as it is to be stored.
     pub(crate) async fn validate(&self, old: &Value, new: &Value) -> Result<(), Status> {
         let Self { app, call, target, .. } = *self;
@@ -217,7 +227,10 @@ impl<'a> Admission<'a> {
         {
             Box::pin(check_secrets(app, &target.namespace, new)).await?;
         }
-        if (target.resource.group, target.resource.name) == ("", "pods") && old.is_null() && self.has_judges() {
+        if (target.resource.group, target.resource.name) == ("", "pods")
+            && old.is_null()
+            && (self.has_judges() || meta::at(new, "/spec/overhead").is_some())
+        {
             Box::pin(check_completed(app, new)).await?;
         }
         let allocates = target.resource.name == "resourceclaims" && old["status"]["allocation"].is_null();
@@ -301,7 +314,7 @@ async fn vouch(app: &App, node: &str, target: &Target, new: &Value) -> Result<()
     }
 }
 
-/// In their second round judges may have undone what plugins gave a pod.
+/// In their second round judges may have undone what plugins gave a pod; and only now is it sure that no class fixes its overhead.
 async fn check_completed(app: &App, pod: &Value) -> Result<(), Status> {
     let lacks_account = meta::text(pod, "/spec/serviceAccountName").is_empty() && !service_account::is_mirror(pod);
     if lacks_account && app.admits(Plugin::ServiceAccount) {

@@ -107,7 +107,9 @@ async fn make(
     let unnamed = meta::name(&object).is_empty().then(|| serde_json::to_vec(&object).unwrap_or_default());
     for _ in 0..NAMES_MAX {
         let prepared = lifecycle::prepare_create(resource, &target.namespace, &now, &mut object);
-        target.complete(prepared, None, &mut object)?;
+        if let Err(invalid) = target.complete(prepared, None, &mut object) {
+            return Err(admission.refusal(invalid, &Value::Null, &object).await);
+        }
         if later.is_none() {
             admission.validate_new(&object, owned.as_deref()).await?;
         }

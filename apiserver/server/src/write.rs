@@ -219,7 +219,10 @@ pub(crate) async fn modify_with(
             old = with_owners(old, apart.take());
         }
         let asked = terms.mutate(target, &old, &mut new).await?;
-        prepare(&old, &mut new, asked)?;
+        if let Err(invalid) = prepare(&old, &mut new, asked) {
+            let Some(admission) = terms.admission else { return Err(invalid) };
+            return Err(admission.refusal(invalid, &old, &new).await);
+        }
         if !is_apply && versions::differ(target) {
             Box::pin(Versions { app, target }.note(&old, &mut new)).await;
         }

@@ -32,7 +32,8 @@ pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
     {
         pod["spec"]["overhead"] = fixed.clone();
     }
-    check(pod, class)?;
+    // An overhead that no class has fixed is left to `check`: a webhook may yet give the pod a class that has.
+    check_class(pod, class)?;
     let Some(class) = class else { return Ok(()) };
     for (key, value) in meta::string_map(class, "/scheduling/nodeSelector") {
         let held = pod["spec"]["nodeSelector"][key].as_str();
@@ -60,15 +61,22 @@ pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
 /// # Errors
 /// 403 if there is no such class, or the overhead isn't the class's.
 pub fn check(pod: &Value, class: Option<&Value>) -> Result<(), Status> {
+    check_class(pod, class)?;
+    if amounts(pod, OWN).is_some() && class.and_then(|class| amounts(class, FIXED)).is_none() {
+        return Err(refused(pod, "Pod Overhead set without corresponding RuntimeClass defined Overhead"));
+    }
+    Ok(())
+}
+
+fn check_class(pod: &Value, class: Option<&Value>) -> Result<(), Status> {
     let name = meta::text(pod, "/spec/runtimeClassName");
     if class.is_none() && !name.is_empty() {
         return Err(refused(pod, &format!("RuntimeClass {name:?} not found")));
     }
     match (amounts(pod, OWN), class.and_then(|class| amounts(class, FIXED))) {
-        (None, None) => Ok(()),
+        (_, None) => Ok(()),
         (Some(own), Some(fixed)) if alike_as(Shape::Map(Element::Quantity), own, fixed) => Ok(()),
         (_, Some(_)) => Err(refused(pod, "Pod's Overhead doesn't match RuntimeClass's defined Overhead")),
-        (Some(_), None) => Err(refused(pod, "Pod Overhead set without corresponding RuntimeClass defined Overhead")),
     }
 }
 
@@ -102,7 +110,8 @@ mod tests {
         assert_eq!(pod, once);
 
         let refusal = |mut pod: Value, class: Option<&Value>| {
-            admit(&mut pod, class).expect_err("refused").to_json()["message"].as_str().unwrap_or("").to_owned()
+            let judged = admit(&mut pod, class).and_then(|()| check(&pod, class));
+            judged.expect_err("refused").to_json()["message"].as_str().unwrap_or("").to_owned()
         };
         let elsewhere = json!({"spec": {"runtimeClassName": "vm", "nodeSelector": {"vm": "no"}}});
         assert!(refusal(elsewhere, Some(&class)).contains("pod.spec.nodeSelector[vm] = no"));
