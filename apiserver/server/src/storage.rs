@@ -375,6 +375,11 @@ impl Storage {
                     return committed.ok_or_else(|| refused.reason(write));
                 }
                 Ok(Err(refused)) => return Err(refused.reason(write)),
+                Err(StorageError::Full(_)) if matches!(write.change, Change::Delete) && !write.together.is_empty() => {
+                    // Or nobody could make room in a namespace with a quota. That says too much until it is counted anew.
+                    write.together.clear();
+                    continue;
+                }
                 Err(error) => error,
             };
             if !matches!(error, StorageError::Unavailable(_)) || Instant::now() + pause > deadline {

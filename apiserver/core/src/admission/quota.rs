@@ -7,7 +7,8 @@
 //! Invariants
 //!   Q1  What `status.used` says is what the objects in the store use, at every revision, from when a controller has counted;
 //!       anew, if a DeviceClass became another extended resource. Beyond 32 quotas or 128 KiB of them for one write, the larger ones
-//!       are written by themselves, as in Kubernetes, and may say too much until they are counted anew.
+//!       are written by themselves, as in Kubernetes, and may say too much until they are counted anew. So may all, of what is
+//!       deleted while the store is full.
 //!       No clock is asked here: a count that leaves out pods whose deletion is overdue says so in the quota.
 //!   Q2  No write takes more than a quota has left; one that takes nothing is never refused, nor who tells what a pod or volume has.
 //! Source: apiserver `pkg/admission/plugin/resourcequota/controller.go`, `pkg/quota/v1/evaluator/core/pods.go`.

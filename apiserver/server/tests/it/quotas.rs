@@ -1,5 +1,6 @@
 //! Quotas, asked for by many at once.
 
+use etcd_client::{AlarmAction, AlarmType, Client};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -111,4 +112,21 @@ fn more_quotas_than_fit_into_a_transaction_all_count() {
     assert_eq!(saying("1"), 130);
     assert_eq!(call(&cluster, Method::DELETE, &format!("{PODS}/a"), &[], b"").0, StatusCode::OK);
     assert_eq!(saying("0"), 130);
+}
+
+/// Or nobody could make room.
+#[test]
+fn what_a_quota_counts_can_be_deleted_from_a_store_that_is_full() {
+    let mut cluster = Cluster::start();
+    bound(&cluster, QUOTAS, &json!({"pods": "1"}), &json!({"pods": "0"}));
+    cluster.restart();
+    assert_eq!(post(&cluster, PODS, &pod("p")).0, StatusCode::CREATED);
+    cluster.runtime.block_on(async {
+        let mut store = Client::connect([&cluster.store], None).await.expect("etcd");
+        store.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await.expect("an alarm");
+    });
+    let (code, answer) = call(&cluster, Method::DELETE, &format!("{PODS}/p"), &[], b"");
+    assert_eq!(code, StatusCode::OK, "{answer}");
+    assert_eq!(call(&cluster, Method::GET, &format!("{PODS}/p"), &[], b"").0, StatusCode::NOT_FOUND);
+    assert_eq!(used(&cluster)["pods"], "1", "until it is counted anew");
 }
