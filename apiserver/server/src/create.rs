@@ -237,7 +237,7 @@ async fn insert(
             Box::pin(admission.validate_new(&object, owned)).await?;
         }
         let claim = claims::held(resource, &object);
-        let quotas = match quotas::adjust(app, resource, None, Some(&object)).await {
+        let quotas = match quotas::adjust(app, resource, None, Some(&object), None).await {
             Err(refusal) if is_needed && refusal.code() == 403 => quotas::Adjusted::default(),
             adjusted => adjusted?,
         };

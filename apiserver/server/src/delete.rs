@@ -1,6 +1,6 @@
 //! Deletions: of an object, or of all that a selector picks.
 
-mod sweep;
+mod endpoints;
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +12,7 @@ use futures::StreamExt as _;
 use http::{Response, StatusCode, header};
 use serde_json::{Value, json};
 
-pub(crate) use self::sweep::Sweep;
+pub(crate) use self::endpoints::Endpoints;
 use crate::app::{App, moment};
 use crate::http::{Body, Call, reply_outcome};
 use crate::judges::Judges;
@@ -108,14 +108,10 @@ async fn remove_by(
         if options.dry_run {
             return Ok((marked.unwrap_or(old), gone));
         }
-        let sweep = gone.then(|| Sweep::behind(app, target)).flatten();
         let written = match &marked {
             Some(marked) if gone => Box::pin(mark_and_remove(app, target, current.revision, &old, marked)).await?,
             marked => commit(app, target, current.revision, &old, marked.as_ref()).await?,
         };
-        if let Some(sweep) = sweep {
-            sweep.finish().await;
-        }
         match written {
             Ok(revision) => {
                 let mut result = marked.unwrap_or(old);
@@ -178,9 +174,10 @@ async fn commit(
             (Change::Put { value, lease: 0 }, Vec::new())
         }
     };
+    let endpoints = if marked.is_none() { Endpoints::of(app, target).await? } else { None };
     // For a mark too: it says when a pod is overdue, and so whether a quota has written it off.
-    let quotas = quotas::adjust(app, resource, Some(old), marked).await?;
-    let write = Write {
+    let quotas = quotas::adjust(app, resource, Some(old), marked, endpoints.as_deref()).await?;
+    let mut write = Write {
         key: target.key(),
         expected: revision,
         change,
@@ -190,6 +187,9 @@ async fn commit(
         beside: [None, None],
         together: quotas.writes.clone(),
     };
+    if let Some(endpoints) = endpoints {
+        endpoints.join(&mut write);
+    }
     Ok(app.storage.write(write).await)
 }
 

@@ -102,11 +102,6 @@ pub(crate) async fn request<T>(
     run(Work::new(account, seat, None), debt, work).await
 }
 
-/// That of the user whose request this is; none in what the server does by itself.
-pub(crate) fn account() -> Option<Account> {
-    WORK.try_with(|state| state.account.clone()).ok()
-}
-
 /// Does a part of an answer that is under way. It waits for its turn as long as that takes: it can't be refused any more.
 pub(crate) async fn part<T>(account: &Account, work: impl Future<Output = T>) -> T {
     let turn = account.turns(1).await;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::app::App;
+use crate::delete::Endpoints;
 use crate::read::{self, storage_status};
 use crate::storage::{Stored, Together};
 use crate::write::encode;
@@ -45,12 +46,13 @@ pub(crate) struct Adjusted<'a> {
     _turn: Option<MutexGuard<'a, ()>>,
 }
 
-/// What a write of an object does to its namespace's quotas.
+/// What a write of an object does to its namespace's quotas, with the `endpoints` that it takes along.
 pub(crate) async fn adjust<'a>(
     app: &'a App,
     resource: &'static Resource,
     old: Option<&Value>,
     new: Option<&Value>,
+    endpoints: Option<&Endpoints>,
 ) -> Result<Adjusted<'a>, Status> {
     let Some(namespace) = old.or(new).map(meta::namespace).filter(|_| resource.namespaced) else {
         return Ok(Adjusted::default());
@@ -64,7 +66,12 @@ pub(crate) async fn adjust<'a>(
     let classes: Vec<Value> =
         if has_devices { app.known.read().all("deviceclasses", "").cloned().collect() } else { Vec::new() };
     let write = quota::Write::of(resource, old, new, &classes);
-    let adjust = |quota: &Value| write.adjust(quota);
+    let along = endpoints.map(Endpoints::counted);
+    let adjust = |quota: &Value| -> Result<Option<Value>, Status> {
+        let adjusted = write.adjust(quota)?;
+        let Some(along) = &along else { return Ok(adjusted) };
+        Ok(along.adjust(adjusted.as_ref().unwrap_or(quota))?.or(adjusted))
+    };
     let is_own = |quota: &Value| {
         (resource.group, resource.name) == ("", "resourcequotas")
             && Some(meta::name(quota)) == old.or(new).map(meta::name)

@@ -127,7 +127,7 @@ pub(crate) struct Write {
     pub(crate) release: Vec<SideKey>,
     /// Written together with the object, if it lets it through.
     pub(crate) fence: Option<Fence>,
-    /// Must still be as they were seen: a new object's namespace, and its definition.
+    /// Must still be as they were seen: a new object's namespace and its definition, or the Endpoints that go with a Service.
     pub(crate) beside: [Option<Seen>; 2],
     /// Written with it, or it isn't written; those that a transaction has no room for, by themselves.
     pub(crate) together: Vec<Together>,

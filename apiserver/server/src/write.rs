@@ -19,6 +19,7 @@ use serde_json::Value;
 use crate::admission::Admission;
 use crate::app::App;
 use crate::body::{self, Patch};
+use crate::delete::Endpoints;
 use crate::http::{Body, Call};
 use crate::managed::versions::{self, Versions};
 use crate::managed::{Applied, Owners, with_owners};
@@ -26,7 +27,7 @@ use crate::read::{self, is_native, storage_status};
 use crate::router::{Target, view};
 use crate::storage::{Change, StorageError, Stored, Together, Write};
 use crate::written::Written;
-use crate::{claims, conversion, create, delete, large, managed, quotas};
+use crate::{claims, conversion, create, large, managed, quotas};
 
 /// How often a write is tried again after another writer came first. Each turn has a winner, so this is how many may write to
 /// one object at once; the request's deadline bounds it too.
@@ -245,21 +246,19 @@ pub(crate) async fn modify_with(
         let apart = apart.and_then(|json| terms.owners.carry(target, json, &old, &mut new));
         let fence = fence::of_write(resource, Some(&old), &new, terms.known);
         let is_finished = lifecycle::is_finished(resource, &new);
-        let quotas = quotas::adjust(app, resource, Some(&old), (!is_finished).then_some(&new)).await?;
+        let endpoints = if is_finished { Endpoints::of(app, target).await? } else { None };
+        let staying = (!is_finished).then_some(&new);
+        let quotas = quotas::adjust(app, resource, Some(&old), staying, endpoints.as_deref()).await?;
         if terms.dry_run {
             drop(quotas);
             meta::set(&mut new, "resourceVersion", meta::resource_version(&old));
             return Ok(Turn::Unwritten(shown(Written::Tree(with_owners(new, apart))).await?.object(resource)?));
         }
         let written_as = keep_spec(target, &current, &mut new)?.unwrap_or(written_as);
-        let along = (fence.clone(), quotas.writes.clone());
-        let sweep = is_finished.then(|| delete::Sweep::behind(app, target)).flatten();
+        let along = (fence.clone(), quotas.writes.clone(), endpoints);
         let committed = commit(app, written_as, &current, old, (new, apart), along, is_apply).await;
-        // Its namespace's turn at the quotas: the next deletion needs it, and nobody is to wait for a webhook of ours.
+        // Its namespace's turn at the quotas: nobody is to wait for a webhook of ours.
         drop(quotas);
-        if let Some(sweep) = sweep {
-            sweep.finish().await;
-        }
         match committed {
             Ok(written) => Ok(shown(written).await.map_or_else(Turn::Failed, Turn::Written)),
             Err(StorageError::Moved) => Ok(Turn::Overtaken(Some(current))),
@@ -347,14 +346,14 @@ async fn commit(
     current: &Stored,
     old: Value,
     (new, apart): (Value, Option<&str>),
-    (fence, together): (Option<Fence>, Vec<Together>),
+    (fence, together, endpoints): (Option<Fence>, Vec<Together>, Option<Box<Endpoints>>),
     needs_owners: bool,
 ) -> Result<Written, StorageError> {
     let (held, kept) = (claims::held(resource, &old), claims::held(resource, &new));
     let finished = lifecycle::is_finished(resource, &new);
     let lease = if kinds::is_event(resource) && !finished { app.event_lease().await? } else { 0 };
     let mut value = if finished { Bytes::new() } else { encode_managed(resource, &new, apart) };
-    let write = Write {
+    let mut write = Write {
         key: current.key.clone(),
         expected: current.revision,
         change: if finished { Change::Delete } else { Change::Put { value: value.clone(), lease } },
@@ -364,6 +363,9 @@ async fn commit(
         beside: [None, None],
         together,
     };
+    if let Some(endpoints) = endpoints {
+        endpoints.join(&mut write);
+    }
     // What is gone isn't stored any more: it is shown as it was at last, and who watches from that version sees it go.
     let last = finished.then(|| with_owners(new, apart));
     drop(old);

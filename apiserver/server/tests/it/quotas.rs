@@ -114,6 +114,20 @@ fn more_quotas_than_fit_into_a_transaction_all_count() {
     assert_eq!(saying("0"), 130);
 }
 
+#[test]
+fn a_service_gives_back_what_its_endpoints_took() {
+    let mut cluster = Cluster::start();
+    let [hard, none] = ["1", "0"].map(|count| json!({"services": count, "count/endpoints": count}));
+    bound(&cluster, QUOTAS, &hard, &none);
+    cluster.restart();
+    let (services, metadata) = ("/api/v1/namespaces/default/services", json!({"name": "by-hand"}));
+    post(&cluster, services, &json!({"metadata": metadata, "spec": {"ports": [{"port": 80}]}}));
+    post(&cluster, "/api/v1/namespaces/default/endpoints", &json!({"metadata": metadata}));
+    assert_eq!(used(&cluster), hard);
+    assert_eq!(call(&cluster, Method::DELETE, &format!("{services}/by-hand"), &[], b"").0, StatusCode::OK);
+    assert_eq!(used(&cluster), none);
+}
+
 /// Or nobody could make room.
 #[test]
 fn what_a_quota_counts_can_be_deleted_from_a_store_that_is_full() {

@@ -218,19 +218,33 @@ fn hangs_up_and_is_noted(bytes: usize) {
     assert_eq!(json!(told.map(|path| event.pointer(path))), json!(["ResponseComplete", 504, "unseen", "allow"]));
 }
 
+/// Whatever comes behind that write: a client who hangs up, or the server's end.
 #[test]
-fn who_hangs_up_on_the_deletion_of_a_service_leaves_no_endpoints() {
-    let (cluster, relay) = watching_alice();
+fn no_endpoints_outlast_the_write_that_removes_their_service() {
+    let (cluster, relay) = Cluster::behind_a_relay();
     let (services, endpoints) = ("/api/v1/namespaces/default/services", "/api/v1/namespaces/default/endpoints");
-    let metadata = json!({"name": "by-hand"});
-    assert_eq!(post(&cluster, services, &json!({"metadata": metadata, "spec": {"ports": [{"port": 80}]}})).0, 201);
-    assert_eq!(post(&cluster, endpoints, &json!({"metadata": metadata})).0, 201);
-    relay.lose(&guard_of("by-hand"));
-    let is_gone = |store: &Store| store.find("services/default/by-hand").is_none();
-    assert!(!is_gone(&Store(&cluster)));
-    hang_up(&cluster, &format!("DELETE {services}/by-hand"), "", is_gone);
-    relay.open();
-    until("they outlast it", || call(&cluster, Method::GET, &format!("{endpoints}/by-hand"), &[], b"").0 == 404);
+    let (store, held) = (Store(&cluster), json!(["a.io/a"]));
+    for (name, of_service, of_endpoints) in
+        [("plain", None, None), ("late", Some(&held), None), ("kept", None, Some(&held))]
+    {
+        let metadata = |finalizers: Option<&Value>| json!({"name": name, "finalizers": finalizers});
+        let service = json!({"metadata": metadata(of_service), "spec": {"ports": [{"port": 80}]}});
+        assert_eq!(post(&cluster, services, &service).0, 201);
+        assert_eq!(post(&cluster, endpoints, &json!({"metadata": metadata(of_endpoints)})).0, 201);
+        let [service, by_hand] = ["services", "endpoints"].map(|resource| format!("{resource}/default/{name}"));
+        assert!(store.find(&service).is_some() && store.find(&by_hand).is_some());
+        let path = format!("{services}/{name}");
+        let delete = || call(&cluster, Method::DELETE, &path, &[], b"").0;
+        let release = || call(&cluster, Method::PATCH, &path, &MERGE, br#"{"metadata": {"finalizers": null}}"#).0;
+        assert!(of_service.is_none() || delete() == 200);
+        let mut left = None;
+        let removing = || if of_service.is_some() { release() } else { delete() };
+        let status = cut_off(&relay, &guard_of(name), removing, || {
+            until("it never came to the store", || store.find(&service).is_none());
+            left = store.object(&by_hand).map(|(_, object)| meta::is_deleting(&object));
+        });
+        assert_eq!((status.as_u16(), left), (200, of_endpoints.map(|_| true)), "{name}");
+    }
 }
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
