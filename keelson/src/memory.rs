@@ -13,8 +13,9 @@ pub(crate) const BUSY: &str = "background_thread:true,max_background_threads:1,d
 /// For the apiserver, whose large requests go from thread to thread: what one has freed would wait in each of four arenas a core.
 /// So all share one, with eight locks for each of the small sizes. The pages of a tree that is freed become one stretch, and by default
 /// none is cut up for what is 64 times smaller: the next tree would take new pages, while these wait for their second to end.
+/// The factor is 2^20, and not 2^64 for "any": jemalloc 5.4 also shifts a size by it, and would then join no large stretches at all.
 pub(crate) const WANDERING: &str = "background_thread:true,max_background_threads:1,dirty_decay_ms:1000,narenas:1,\
-    bin_shards:1-14336:8,lg_extent_max_active_fit:64";
+    bin_shards:1-14336:8,lg_extent_max_active_fit:20";
 /// For controllers, whose threads free what others have decoded: in one arena that is used again sooner.
 pub(crate) const SHARING: &str = "background_thread:true,dirty_decay_ms:1000,narenas:1";
 /// For a node's agent, which mostly waits: the same, and its threads keep nothing for themselves.

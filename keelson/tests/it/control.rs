@@ -2,13 +2,15 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use http::Request;
+use kube::client::Body;
 use serde_json::json;
 
-use crate::cluster::{Cluster, kill, signal, text};
+use crate::cluster::{Cluster, Running, kill, signal, text};
 use crate::ports::free_port;
 
 /// Applies maps one by one; once a few are acknowledged `disturb` happens. Returns those acknowledged and the longest gap.
@@ -269,10 +271,8 @@ fn a_damaged_store_says_what_is_damaged() {
     assert!(said.contains("or restore all from a backup"), "{said}");
 }
 
-/// The API, its controllers and the store in one process, for who needs no more.
-#[test]
-fn a_server_may_have_its_store_within() {
-    let cluster = Cluster::new();
+/// A server in the cluster's place, with its certificates; and the file of its store's settings.
+fn with_its_store_within(cluster: &Cluster) -> (Command, PathBuf) {
     cluster.up("none");
     assert!(cluster.keelson("down", &[]).status.success());
     let (pki, file) = (cluster.data().join("pki"), cluster.dir.path().join("member.yaml"));
@@ -287,7 +287,14 @@ fn a_server_may_have_its_store_within() {
         command.arg(format!("--{flag}")).arg(pki.join(name));
     }
     command.arg("--client-ca-file").arg(pki.join("cluster-ca.crt")).arg("--store-config-file").arg(&file);
+    (command, file)
+}
 
+/// The API, its controllers and the store in one process, for who needs no more.
+#[test]
+fn a_server_may_have_its_store_within() {
+    let cluster = Cluster::new();
+    let (mut command, file) = with_its_store_within(&cluster);
     let mut server = command.spawn().expect("a server");
     cluster.until(&["get", "serviceaccount", "default", "-o", "name"], |shown| shown == "serviceaccount/default");
     cluster.ok(&["create", "cm", "kept", "--from-literal=a=1"]);
@@ -301,6 +308,33 @@ fn a_server_may_have_its_store_within() {
     std::fs::write(&file, "no-such-setting: 1").expect("written");
     let said = text(&command.output().expect("keelson"));
     assert!(said.contains("no-such-setting is no setting of the store"), "{said}");
+}
+
+/// As client-go asks: the pages have 100 MB, and zipped they leave 5.
+#[test]
+fn each_page_of_a_list_takes_the_memory_of_those_before_it() {
+    let cluster = Cluster::new();
+    let (mut command, _) = with_its_store_within(&cluster);
+    command.args(["--api-only", "--disable-admission-plugins=ServiceAccount"]);
+    let server = Running(command.spawn().expect("a server"));
+    cluster.until(&["get", "--raw=/readyz"], |shown| shown == "ok");
+    let kubeconfig = format!("--kubeconfig={}", cluster.data().join("kubeconfig").display());
+    let pods = ["bench", "api", "get", "--objects=17000", "--replicas=10", "--total=1", "--keep", &kubeconfig];
+    let made = cluster.keelson_plain(&pods);
+    assert!(made.status.success(), "{}", text(&made));
+    let own_mib = || {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", server.0.id())).expect("it runs");
+        let kib = status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1);
+        kib.and_then(|kib| kib.parse::<i64>().ok()).expect("a number") >> 10
+    };
+    let (runtime, before) = (tokio::runtime::Runtime::new().expect("a runtime"), own_mib());
+    let list = Request::get("/api/v1/pods").header("accept", "application/vnd.kubernetes.protobuf");
+    let list = list.header("accept-encoding", "gzip").body(Body::empty()).expect("a request");
+    // Protobuf begins with its length: when the head comes, all pages have been read.
+    let answer = runtime.block_on(async { cluster.client(None).await.send(list).await }).expect("an answer");
+    let grown = own_mib() - before;
+    println!("{grown} MiB more");
+    assert!(answer.status().is_success() && grown < 48, "{}; {grown} MiB more", answer.status());
 }
 
 #[test]
