@@ -1,5 +1,6 @@
 //! The engine with its threads and a disk, without sockets.
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use prost::Message as _;
 use raft::eraftpb::{Entry, MessageType};
@@ -123,6 +124,17 @@ async fn requests_under_way_are_bounded_in_bytes() {
     drop(all);
     assert!(alone.put("k".to_owned(), "v").await.is_ok());
     assert_eq!(alone.engine.waiting_bytes.available_permits(), WAITING_BYTES_MAX);
+    alone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_put_that_keeps_its_value_has_its_turn_though_its_client_has_gone() {
+    let alone = Alone::follower().await;
+    let (engine, put) = (&alone.engine, PutRequest { key: "k".into(), ignore_value: true, ..PutRequest::default() });
+    alone.settled(alone.elect(5)).await;
+    assert!(engine.propose(&Asker::Nobody, Request::Put(put)).now_or_never().is_none());
+    let taken = quota::UNSEEN_BYTES_MAX as usize - engine.unseen_bytes.available_permits();
+    assert_eq!(taken, Config::default().max_request_bytes);
     alone.stop().await;
 }
 
