@@ -138,6 +138,14 @@ impl Cluster {
         (Self::over(dir, etcd, url, relay.url.clone(), |_| {}), relay)
     }
 
+    /// Raises or ends the store's alarm that it is full.
+    pub(crate) fn lack_of_space(&self, action: etcd_client::AlarmAction) {
+        self.runtime.block_on(async {
+            let mut store = etcd_client::Client::connect([&self.store], None).await.expect("etcd");
+            store.alarm(action, etcd_client::AlarmType::Nospace, None).await.expect("an alarm");
+        });
+    }
+
     /// An apiserver that finds the etcd at `store` under `endpoint`.
     fn over(dir: TempDir, etcd: Child, store: String, endpoint: String, change: impl FnOnce(&mut Config)) -> Self {
         certificates(dir.path());

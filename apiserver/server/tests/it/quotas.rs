@@ -1,6 +1,6 @@
 //! Quotas, asked for by many at once.
 
-use etcd_client::{AlarmAction, AlarmType, Client};
+use etcd_client::AlarmAction;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -135,10 +135,7 @@ fn what_a_quota_counts_can_be_deleted_from_a_store_that_is_full() {
     bound(&cluster, QUOTAS, &json!({"pods": "1"}), &json!({"pods": "0"}));
     cluster.restart();
     assert_eq!(post(&cluster, PODS, &pod("p")).0, StatusCode::CREATED);
-    cluster.runtime.block_on(async {
-        let mut store = Client::connect([&cluster.store], None).await.expect("etcd");
-        store.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await.expect("an alarm");
-    });
+    cluster.lack_of_space(AlarmAction::Activate);
     let (code, answer) = call(&cluster, Method::DELETE, &format!("{PODS}/p"), &[], b"");
     assert_eq!(code, StatusCode::OK, "{answer}");
     assert_eq!(call(&cluster, Method::GET, &format!("{PODS}/p"), &[], b"").0, StatusCode::NOT_FOUND);

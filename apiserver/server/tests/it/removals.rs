@@ -1,7 +1,7 @@
 //! Pods that go at once: they are marked by one write and removed by the next.
 
 use apiserver_core::{storage_form, stored};
-use etcd_client::{AlarmAction, AlarmType, Client};
+use etcd_client::{AlarmAction, Client};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -78,10 +78,7 @@ fn an_overdue_pod_goes_now_and_is_not_given_back_twice() {
 fn a_pod_goes_unmarked_from_a_store_that_is_full() {
     let cluster = Cluster::start();
     assert_eq!(post(&cluster, PODS, &pod("p")).0, StatusCode::CREATED);
-    cluster.runtime.block_on(async {
-        let mut store = Client::connect([&cluster.store], None).await.expect("etcd");
-        store.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await.expect("an alarm");
-    });
+    cluster.lack_of_space(AlarmAction::Activate);
     let (code, answer) = call(&cluster, Method::DELETE, &format!("{PODS}/p?gracePeriodSeconds=0"), &[], b"");
     assert_eq!(code, StatusCode::OK, "{answer}");
     assert!(!is_there(&cluster, &format!("{PODS}/p")));

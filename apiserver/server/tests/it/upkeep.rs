@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use apiserver_server::{Apiserver, Config, start};
-use etcd_client::{AlarmAction, AlarmType};
+use etcd_client::AlarmAction;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -238,18 +238,12 @@ fn the_address_of_a_service_is_shown_again_after_its_deletion() {
 fn a_server_starts_over_a_store_that_is_full() {
     let mut cluster = diligent();
     assert_eq!(post(&cluster, MAPS, &json!({"metadata": {"name": "large"}})).0, StatusCode::CREATED);
-    let alarm = |cluster: &Cluster, action| {
-        cluster.runtime.block_on(async {
-            let mut store = etcd_client::Client::connect([&cluster.store], None).await.expect("etcd");
-            store.alarm(action, AlarmType::Nospace, None).await.expect("an alarm");
-        });
-    };
-    alarm(&cluster, AlarmAction::Activate);
+    cluster.lack_of_space(AlarmAction::Activate);
     cluster.restart();
     let refused = post(&cluster, MAPS, &json!({"metadata": {"name": "more"}})).1;
     assert!(refused["message"].as_str().is_some_and(|why| why.contains("database space exceeded")), "{refused}");
     assert_eq!(get(&cluster, &format!("{MAPS}/large"))["kind"], "ConfigMap");
-    alarm(&cluster, AlarmAction::Deactivate);
+    cluster.lack_of_space(AlarmAction::Deactivate);
     let port = cluster.address.port();
     until("it never comes among the endpoints", || get(&cluster, SLICE)["ports"][0]["port"] == port);
 }
