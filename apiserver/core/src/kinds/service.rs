@@ -13,6 +13,7 @@ use crate::meta;
 mod families;
 mod ranges;
 
+pub(super) use families::contradictions;
 pub use families::{settle, wanted_cluster_ips};
 pub use ranges::{FIRST_RANGES, Ranges};
 

@@ -46,7 +46,7 @@ mod volume;
 mod webhook;
 mod workload;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use api::names;
 use api::resources::Resource;
@@ -57,7 +57,7 @@ use serde_json::Value;
 
 use self::causes::{Causes, Place};
 use crate::lifecycle::Part;
-use crate::meta::{self, at, items, string_map, text};
+use crate::meta::{self, at, string_map, text};
 use crate::{custom, storage_form};
 
 pub(crate) use extension::embedded;
@@ -90,6 +90,7 @@ pub(crate) fn created(resource: &Resource, object: &Value) -> Result<(), Status>
     match (resource.group, resource.name) {
         ("", "pods") => pod::created(object, &mut causes),
         ("", "nodes") => node::created(object, &mut causes),
+        ("", "services") => service::addresses_first(object, &mut causes),
         ("events.k8s.io", _) => node::new_event(object, &mut causes),
         ("scheduling.k8s.io", "priorityclasses") => policy::new_priority_class(object, &mut causes),
         ("networking.k8s.io", "ingresses") => networking::new_ingress(object, &mut causes),
@@ -167,7 +168,7 @@ fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
         let completed = (resource.kind == "StatefulSet").then(|| workload::as_its_pods_are(object));
         let object = completed.as_ref().unwrap_or(object);
         rules::check(ty, object, &Place::OBJECT, causes);
-        without_volume(object, causes);
+        mounts::without_faulty_volumes(object, causes);
     }
     match (resource.group, resource.name) {
         ("", "configmaps") => values(object, &["data", "binaryData"], "[]", causes),
@@ -215,32 +216,6 @@ fn content(resource: &Resource, object: &Value, causes: &mut Causes) {
             }
         }
         _ => {}
-    }
-}
-
-/// A volume that can't be is none that a container could mount. Each use is looked at once, however many volumes there are.
-fn without_volume(object: &Value, causes: &mut Causes) {
-    let mut unusable: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    for (place, index) in causes.volumes() {
-        let volumes = items(object, &["/", &place.replace('.', "/"), "volumes"].concat());
-        if let Some(name) = volumes.get(index).map(|volume| text(volume, "/name")).filter(|name| !name.is_empty()) {
-            unusable.entry(place).or_default().insert(name);
-        }
-    }
-    for (place, names) in unusable {
-        for list in ["initContainers", "containers"] {
-            let containers = items(object, &["/", &place.replace('.', "/"), list].concat());
-            for (at_list, container) in containers.iter().enumerate() {
-                for uses in ["volumeMounts", "volumeDevices"] {
-                    for (at_use, one) in items(container, &["/", uses].concat()).iter().enumerate() {
-                        let name = text(one, "/name");
-                        if names.contains(name) {
-                            causes.not_found(format_args!("{place}{list}[{at_list}].{uses}[{at_use}].name"), name);
-                        }
-                    }
-                }
-            }
-        }
     }
 }
 

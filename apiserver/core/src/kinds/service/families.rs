@@ -57,10 +57,10 @@ pub(super) fn link(old: &Value, new: &mut Value) {
         return;
     }
     let (before, now) = (meta::text(old, "/spec/clusterIP"), meta::text(new, "/spec/clusterIP").to_owned());
-    let same_list = list(old, "/spec/clusterIPs") == list(new, "/spec/clusterIPs");
+    let said = list(new, "/spec/clusterIPs");
     if now.is_empty() && !before.is_empty() {
         new["spec"]["clusterIP"] = before.into();
-    } else if now != before && same_list {
+    } else if now != before && (said.is_empty() || said == list(old, "/spec/clusterIPs")) {
         // A client that knows the one field only.
         new["spec"]["clusterIPs"] = json!([now]);
     }
@@ -166,6 +166,15 @@ impl Faults {
     }
 }
 
+/// What can't be of a Service's addresses and families, whatever the cluster has.
+pub(in crate::kinds) fn contradictions(service: &Value) -> Vec<Cause> {
+    let mut faults = Faults::default();
+    if !is_external(service) {
+        Stack::of(service).check(meta::text(service, "/spec/clusterIP"), &mut faults);
+    }
+    faults.0
+}
+
 /// Decides a Service's policy and families, of those that the cluster has, the first of which is its default.
 ///
 /// `old` is what is stored. Addresses that are still to be chosen are missing at the end of `clusterIPs`.
@@ -188,8 +197,7 @@ pub fn settle(old: Option<&Value>, new: &mut Value, cluster: &[Family]) -> Resul
     if stack.policy.is_empty() {
         stack.policy = if is_free { REQUIRED } else { SINGLE }.to_owned();
     }
-    let mut faults = Faults::default();
-    stack.check(meta::text(new, "/spec/clusterIP"), &mut faults);
+    let mut faults = Faults(contradictions(new));
     if !faults.0.is_empty() {
         return Err(faults.0);
     }

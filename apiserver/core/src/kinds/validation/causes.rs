@@ -2,7 +2,7 @@
 //!
 //! Source: apimachinery `pkg/util/validation/field`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt::{self, Display};
 
 use api::resources::Resource;
@@ -195,19 +195,16 @@ impl Causes {
         self.bytes > CAUSES_BYTES_MAX
     }
 
-    /// Volumes of pods that have faults: where their pod is, and which of its volumes it is.
-    pub(super) fn volumes(&self) -> Vec<(String, usize)> {
-        let of_field = |field: &str| {
-            let (place, rest) = field.split_once("volumes[")?;
-            Some((place.to_owned(), rest.split(']').next()?.parse().ok()?))
-        };
-        let mut all: Vec<(String, usize)> = self
-            .found
-            .iter()
-            .filter(|cause| cause.reason() != "FieldValueDuplicate")
-            .filter_map(|cause| of_field(cause.field()))
-            .collect();
-        all.dedup();
+    /// The indexes of pods' volumes that have faults, by where their pod is.
+    pub(super) fn volumes(&self) -> BTreeMap<String, HashSet<usize>> {
+        let mut all = BTreeMap::<_, HashSet<_>>::new();
+        for cause in self.found.iter().filter(|cause| cause.reason() != "FieldValueDuplicate") {
+            if let Some((place, rest)) = cause.field().split_once("volumes[")
+                && let Some(Ok(index)) = rest.split(']').next().map(str::parse)
+            {
+                all.entry(place.to_owned()).or_default().insert(index);
+            }
+        }
         all
     }
 

@@ -287,7 +287,12 @@ pub(super) fn status(old: &Value, new: &Value, causes: &mut Causes) {
         [_, None] if !users.is_empty() => {
             causes.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")
         }
-        [Some(was), Some(is)] if was != is => causes.invalid("status.allocation", is, "field is immutable"),
+        [Some(was), Some(is)] => {
+            causes.excuse("status.allocation.");
+            if was != is {
+                causes.invalid("status.allocation", is, "field is immutable");
+            }
+        }
         _ => {}
     }
 }

@@ -25,6 +25,35 @@ pub(super) fn check(container: &Value, volumes: &Volumes<'_>, place: &Place<'_>,
     env_files(container, volumes, place, causes);
 }
 
+/// A volume that can't be is none that a container could mount, and leaves its name to the next. Each use is looked at once, however
+/// many volumes there are.
+pub(super) fn without_faulty_volumes(object: &Value, causes: &mut Causes) {
+    for (place, faulty) in causes.volumes() {
+        let list = |name: &str| items(object, &["/", &place.replace('.', "/"), name].concat()).iter().enumerate();
+        let (mut usable, mut unusable, mut heirs) = (HashSet::new(), HashSet::new(), HashSet::new());
+        for (index, name) in list("volumes").map(|(index, volume)| (index, text(volume, "/name"))) {
+            if name.is_empty() || usable.contains(name) {
+                continue;
+            }
+            if unusable.remove(name) {
+                heirs.insert(format!("{place}volumes[{index}].name"));
+            }
+            if faulty.contains(&index) { &mut unusable } else { &mut usable }.insert(name);
+        }
+        causes.excuse_those(|cause| cause.reason() == "FieldValueDuplicate" && heirs.contains(cause.field()));
+        for containers in ["initContainers", "containers"] {
+            for (at_list, container) in list(containers) {
+                for uses in ["volumeMounts", "volumeDevices"] {
+                    let names = items(container, &["/", uses].concat()).iter().map(|one| text(one, "/name"));
+                    for (at_use, name) in names.enumerate().filter(|(_, name)| unusable.contains(name)) {
+                        causes.not_found(format_args!("{place}{containers}[{at_list}].{uses}[{at_use}].name"), name);
+                    }
+                }
+            }
+        }
+    }
+}
+
 fn mounts(one: &Value, volumes: &Volumes<'_>, place: &Place<'_>, causes: &mut Causes) {
     let (all, of_all) = (items(one, "/volumeMounts"), place.field("volumeMounts"));
     let is_privileged = one["securityContext"]["privileged"] == true;

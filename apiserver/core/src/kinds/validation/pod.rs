@@ -70,6 +70,7 @@ pub(super) fn spec(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     resolver(spec, place, causes);
     gates(spec, place, causes);
     super::resources::of_pod(spec, place, causes);
+    claims(spec, &promised, place, causes);
     if causes.is_pod {
         not_of_templates(spec, place, causes);
     }

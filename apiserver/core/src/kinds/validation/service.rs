@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::causes::{Causes, Place};
 use super::fields::PROTOCOLS;
 use super::seen::Seen;
-use crate::kinds::service::{TOPOLOGY_HINTS, TOPOLOGY_MODE};
+use crate::kinds::service::{TOPOLOGY_HINTS, TOPOLOGY_MODE, contradictions};
 use crate::meta::{items, text};
 
 /// Longest time for which a client keeps its endpoint, in seconds: a day.
@@ -181,13 +181,20 @@ fn ports(spec: &Value, is_headless: bool, place: &Place<'_>, causes: &mut Causes
     }
 }
 
+/// Kubernetes gives a Service its addresses before it looks at anything else, so what is wrong with these is told alone.
+pub(super) fn addresses_first(service: &Value, causes: &mut Causes) {
+    let faults = contradictions(service);
+    if !faults.is_empty() {
+        causes.excuse_those(|cause| !cause.field().starts_with("spec.ipFamil"));
+        causes.extend(faults);
+    }
+}
+
 /// An address that was given stays, unless the service leaves the cluster or enters it.
 pub(super) fn update(old: &Value, new: &Value, causes: &mut Causes) {
     let held = text(old, "/spec/clusterIP");
     let is_external = [old, new].iter().any(|service| text(service, "/spec/type") == "ExternalName");
-    // What is no address at all is refused as such, when the families are settled.
-    let asked = text(new, "/spec/clusterIP");
-    if !held.is_empty() && !is_external && asked != held && (asked == "None" || asked.parse::<IpAddr>().is_ok()) {
+    if !held.is_empty() && !is_external && text(new, "/spec/clusterIP") != held {
         causes.invalid("spec.clusterIPs[0]", &new["spec"]["clusterIPs"], "may not change once set");
     }
     if let [Some(was), Some(is)] = [old, new].map(|service| items(service, "/spec/clusterIPs").get(1))
@@ -203,4 +210,5 @@ pub(super) fn update(old: &Value, new: &Value, causes: &mut Causes) {
     if was != is && [old, new].iter().all(|service| text(service, "/spec/type") == "LoadBalancer") {
         causes.invalid("spec.loadBalancerClass", is, "may not change once set");
     }
+    addresses_first(new, causes);
 }

@@ -212,19 +212,21 @@ fn inline_volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
 }
 
-/// The first that a volume has. Kubernetes objects to each further one, but for a `flexVolume`.
-fn source(spec: &Value, place: &Place<'_>, causes: &mut Causes) -> Option<&'static str> {
+/// A volume has one. Kubernetes objects to each further one, but for a `flexVolume`.
+fn source(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     let first = SOURCES.into_iter().find(|source| !spec[*source].is_null());
     let counted = SOURCES.into_iter().filter(|source| *source != "flexVolume" || first == Some(*source));
-    one_source(&Vec::from_iter(counted), spec, place, causes)
+    one_source(&Vec::from_iter(counted), spec, place, causes);
+    if first == Some("local") && spec.get("nodeAffinity").is_none() {
+        causes.required(place.field("nodeAffinity"), "Local volume requires node affinity");
+    }
 }
 
 pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     access_modes(spec, "", place, causes);
     if place.to_string().ends_with("inlineVolumeSpec") {
         inline_volume(spec, place, causes);
-        source(spec, place, causes);
-        return;
+        return source(spec, place, causes);
     }
     let sizes: Vec<(&str, &str)> = string_map(spec, "/capacity").collect();
     if sizes.is_empty() {
@@ -237,7 +239,7 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
         size(amount, &place.key("capacity", name), causes);
         not_negative(amount, &place.key("capacity", name), causes);
     }
-    let source = source(spec, place, causes);
+    source(spec, place, causes);
     match spec["volumeAttributesClassName"].as_str() {
         None => {}
         Some("") => causes.required(place.field("volumeAttributesClassName"), "an empty string is disallowed"),
@@ -247,9 +249,6 @@ pub(super) fn volume(spec: &Value, place: &Place<'_>, causes: &mut Causes) {
     }
     if spec.get("volumeAttributesClassName").is_some() && spec.get("csi").is_none() {
         causes.required(place.field("csi"), "has to be specified when using volumeAttributesClassName");
-    }
-    if source == Some("local") && spec.get("nodeAffinity").is_none() {
-        causes.required(place.field("nodeAffinity"), "Local volume requires node affinity");
     }
     if Path::new(text(spec, "/hostPath/path")) == Path::new("/")
         && text(spec, "/persistentVolumeReclaimPolicy") == "Recycle"

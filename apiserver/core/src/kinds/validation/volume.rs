@@ -58,16 +58,10 @@ pub(super) fn of_pod(volume: &Value, place: &Place<'_>, causes: &mut Causes) {
     super::in_tree::name_of_iscsi(volume, place, causes);
 }
 
-/// The first of the sources that a volume has; it may have no other.
-pub(super) fn one_source<'s>(
-    sources: &[&'s str],
-    volume: &Value,
-    place: &Place<'_>,
-    causes: &mut Causes,
-) -> Option<&'s str> {
+/// A volume has one of the sources, and no other.
+pub(super) fn one_source(sources: &[&str], volume: &Value, place: &Place<'_>, causes: &mut Causes) {
     let mut own = sources.iter().copied().filter(|source| !volume[*source].is_null());
-    let first = own.next();
-    if first.is_none() {
+    if own.next().is_none() {
         causes.required(place, "must specify a volume type");
     }
     for source in own {
@@ -80,7 +74,6 @@ pub(super) fn one_source<'s>(
         causes.forbidden(place.field(blamed), "may not specify more than 1 volume type");
         causes.pass_over(place.field(source));
     }
-    first
 }
 
 /// The claims that are made for a pod's ephemeral volumes can have their names, and serve those volumes alone.

@@ -34,6 +34,7 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
             causes.not_negative(format_args!("spec.{field}"), spec[field].as_i64());
         }
     }
+    runs_on(if resource.kind == "Deployment" { "ReplicaSet" } else { resource.kind }, spec, causes);
     match at(spec, "/selector") {
         None => {
             if resource.kind != "DaemonSet" {
@@ -45,11 +46,13 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
             placement::selector(Some(selector), &Place::OBJECT.field("spec").field("selector"), causes);
             match labels::from_label_selector(selector) {
                 // What is wrong with it was told field by field.
-                Err(_) if matches!(resource.kind, "Deployment" | "ReplicaSet") => {
-                    causes.invalid("spec.selector", selector, "invalid label selector");
+                Err(_) if resource.kind == "DaemonSet" => {}
+                Err(_) => {
+                    let why = if resource.kind == "StatefulSet" { "" } else { "invalid label selector" };
+                    causes.invalid("spec.selector", selector, why);
+                    // Kubernetes looks at a template only together with its selector.
+                    causes.excuse("spec.template.");
                 }
-                Err(_) if resource.kind == "StatefulSet" => causes.invalid("spec.selector", selector, ""),
-                Err(_) => {}
                 Ok(parsed) if parsed.is_everything() => {
                     let why = format!("empty selector is invalid for {}", told(resource));
                     causes.invalid("spec.selector", selector, &why);
@@ -58,7 +61,6 @@ pub(super) fn check(resource: &Resource, object: &Value, causes: &mut Causes) {
             }
         }
     }
-    runs_on(if resource.kind == "Deployment" { "ReplicaSet" } else { resource.kind }, spec, causes);
     match resource.kind {
         "Deployment" => deployment(spec, causes),
         "StatefulSet" => stateful_set(spec, causes),
