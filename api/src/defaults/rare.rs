@@ -73,7 +73,9 @@ pub(super) fn limit_range(map: &mut Map<String, Value>) {
     }
     for (from, to) in [("max", "default"), ("default", "defaultRequest"), ("min", "defaultRequest")] {
         let known = map.get(from).and_then(Value::as_object).cloned().unwrap_or_default();
-        if let Some(target) = child(map, to) {
+        if !known.is_empty()
+            && let Some(target) = child(map, to)
+        {
             for (resource, amount) in known {
                 target.entry(resource).or_insert(amount);
             }

@@ -16,7 +16,7 @@ const CARRIED: [(&str, &str); 4] = [
     ("conditions", "/status/conditions"),
 ];
 const TARGET: &str = "/spec/targetCPUUtilizationPercentage";
-/// Fields of a metric's source in `v2` and in `v1`. The first line counts that is for the source, or for any.
+/// Fields of a metric's source in `v2` and in `v1`. The first line counts that names the source, or none.
 const FIELDS: [(&str, &str, &str); 14] = [
     ("object", "/describedObject", "/target"),
     ("object", "/target/averageValue", "/averageValue"),
@@ -26,12 +26,12 @@ const FIELDS: [(&str, &str, &str); 14] = [
     ("", "/metric/name", "/metricName"),
     ("", "/name", "/name"),
     ("", "/container", "/container"),
-    ("", "/target/value", "/targetValue"),
+    ("object external", "/target/value", "/targetValue"),
     ("", "/target/averageValue", "/targetAverageValue"),
-    ("", "/target/averageUtilization", "/targetAverageUtilization"),
-    ("", "/current/value", "/currentValue"),
+    ("resource containerResource", "/target/averageUtilization", "/targetAverageUtilization"),
+    ("object external", "/current/value", "/currentValue"),
     ("", "/current/averageValue", "/currentAverageValue"),
-    ("", "/current/averageUtilization", "/currentAverageUtilization"),
+    ("resource containerResource", "/current/averageUtilization", "/currentAverageUtilization"),
 ];
 /// Amounts of a source that `v1` writes even if there are none.
 const ZEROS: [(&str, &str, &str); 6] = [
@@ -171,7 +171,8 @@ fn metric(mut metric: Value, list: &str, is_to_v2: bool) -> Value {
         if given["targetValue"] == "0" && given.get("averageValue").is_some() {
             take(&mut given, "/targetValue");
         }
-        let fields = FIELDS.iter().filter(|(of, v2, _)| (of.is_empty() || of == kind) && !v2.starts_with(other_side));
+        let is_own = |sources: &str| sources.is_empty() || sources.split(' ').any(|source| source == kind);
+        let fields = FIELDS.iter().filter(|(of, v2, _)| is_own(of) && !v2.starts_with(other_side));
         for (from, to) in fields.map(|(_, v2, v1)| if is_to_v2 { (v1, v2) } else { (v2, v1) }) {
             if let Some(value) = take(&mut given, from) {
                 put(source, to, value);

@@ -193,11 +193,10 @@ fn event(column: &str, object: &Value, now: i64) -> Value {
             .filter(|last| !last.is_empty())
             .unwrap_or_else(|| first.clone()),
     };
-    let count = ["/series/count", "/count", "/deprecatedCount"]
-        .iter()
-        .find_map(|p| at(object, p).and_then(Value::as_i64))
-        .unwrap_or(1)
-        .max(1);
+    let count = match at(object, "/series") {
+        Some(series) => series["count"].as_i64().unwrap_or(0),
+        None => ["count", "deprecatedCount"].iter().find_map(|name| object[name].as_i64()).unwrap_or(1).max(1),
+    };
     match column {
         "Last Seen" => since(&last, now).into(),
         "First Seen" => since(&first, now).into(),
