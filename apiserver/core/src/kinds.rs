@@ -279,9 +279,11 @@ pub(crate) fn on_update(resource: &Resource, part: Part, old: &Value, new: &mut 
 pub fn amends_updates(resource: &Resource, part: Part) -> bool {
     matches!(
         (resource.group, resource.name, part),
-        ("", "namespaces" | "services", Part::Main)
+        ("", "namespaces" | "persistentvolumeclaims" | "serviceaccounts" | "services", Part::Main)
             | ("apps", "daemonsets", Part::Main)
+            | (aggregation::GROUP, _, Part::Main)
             | ("", "persistentvolumes", Part::Status)
+            | ("resource.k8s.io", "resourceclaims", Part::Status)
     )
 }
 

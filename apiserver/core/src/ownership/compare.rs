@@ -70,6 +70,13 @@ pub fn objects(schema: Schema<'_>, old: &Value, new: &Value) -> Difference {
     difference
 }
 
+/// What is added with a value that wasn't there: the place itself, and all below it.
+pub(super) fn added(schema: Schema<'_>, value: &Value) -> Set {
+    let mut difference = Difference::default();
+    places(schema, None, Some(value), &mut difference);
+    difference.added
+}
+
 /// The three sets' parts below a step.
 fn descend(difference: &mut Difference, step: String, look: impl FnOnce(&mut Difference)) {
     let mut below = Difference::default();
@@ -112,7 +119,8 @@ fn members(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>, differe
     let names = new.into_iter().flatten().map(|(name, _)| name);
     let gone =
         old.into_iter().flatten().map(|(name, _)| name).filter(|name| new.is_none_or(|n| !n.contains_key(*name)));
-    for name in names.chain(gone) {
+    let nulls = old.xor(new).filter(|_| is_old != is_new).into_iter().flat_map(|map| schema.nulls_of(map));
+    for name in names.chain(gone).map(String::as_str).chain(nulls.map(|name| name as &str)) {
         let Some(member) = schema.member(name) else { continue };
         let [before, now] = [old, new].map(|map| map?.get(name));
         if before.zip(now).is_some_and(|(before, now)| is_hollow(before) && is_hollow(now) && before != now) {

@@ -126,6 +126,7 @@ fn place(schema: Schema<'_>, was_there: bool, value: &Value, out: &mut String) -
     }
     let itself = out.len();
     match value {
+        Value::Object(map) if !was_there && schema.nulls_of(map).next().is_some() => the_long_way(schema, value, out),
         Value::Object(map) if schema.has_members() => {
             map.iter().for_each(|(name, inner)| member(schema, was_there, name, inner, out));
         }
@@ -144,7 +145,7 @@ fn place(schema: Schema<'_>, was_there: bool, value: &Value, out: &mut String) -
             steps.sort_unstable_by_key(|step| &out.as_bytes()[step.clone()]);
             if steps.windows(2).any(|two| out[two[0].clone()] == out[two[1].clone()]) {
                 out.truncate(itself);
-                with_namesakes(schema, value, out);
+                the_long_way(schema, value, out);
             }
         }
         Value::Null if schema.has_members() || schema.elements().is_some() => {}
@@ -159,9 +160,9 @@ fn place(schema: Schema<'_>, was_there: bool, value: &Value, out: &mut String) -
     close(begun, out)
 }
 
-/// Appends the elements of a list that has a key twice. That is rare, and takes the long way.
-fn with_namesakes(schema: Schema<'_>, list: &Value, out: &mut String) {
-    for (step, below) in &compare::objects(schema, &Value::Null, list).added.below {
+/// Appends what is below a rare place: a list that has a key twice, or a part that has fields which it doesn't show.
+fn the_long_way(schema: Schema<'_>, value: &Value, out: &mut String) {
+    for (step, below) in &compare::added(schema, value).below {
         text(step, out);
         out.push_str(&format!(":{},", below.to_json()));
     }

@@ -89,6 +89,13 @@ impl<'a> Schema<'a> {
         }
     }
 
+    /// The members that Go writes as null where `object` has none, such as a condition's `lastProbeTime`. They come and go with it.
+    pub(super) fn nulls_of(self, object: &Map<String, Value>) -> impl Iterator<Item = &'static str> {
+        let fields = if let Schema::Type(ty) = self { ty.fields() } else { &[] };
+        let nullable = fields.iter().filter(|field| field.presence == Presence::OrNull);
+        nullable.map(|field| field.name).filter(|name| !object.contains_key(*name))
+    }
+
     /// How the elements of a list here are owned, and told apart; `None` if the list is owned as a whole.
     pub(super) fn elements(self) -> Option<(Schema<'a>, Keys<'a>)> {
         match self {
@@ -116,7 +123,13 @@ impl Keys<'_> {
         let said = |name: &str| element.get(name).filter(|key| !key.is_null()).cloned();
         match self {
             Keys::Value => return format!("v:{element}"),
-            Keys::Named([name]) => return format!("k:{{\"{name}\":{}}}", element.get(*name).unwrap_or(&Value::Null)),
+            Keys::Named([name]) => {
+                // One that is applied without its key is stored with an empty one.
+                return match element.get(*name).filter(|key| !key.is_null()) {
+                    Some(key) => format!("k:{{\"{name}\":{key}}}"),
+                    None => format!("k:{{\"{name}\":\"\"}}"),
+                };
+            }
             Keys::Named(names) => {
                 for name in names {
                     // The one key that the API has a default for.

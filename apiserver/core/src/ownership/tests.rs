@@ -325,7 +325,7 @@ proptest! {
     fn a_new_object_is_its_authors(mut object in spec(), ports in prop::collection::vec(0..3_i64, 0..4)) {
         object["metadata"]["labels"] = json!({"a\"b": "x", "app": "web"});
         object["metadata"]["uid"] = "u".into();
-        object["status"] = json!({});
+        object["status"] = json!({"conditions": [{"type": "a", "lastUpdateTime": NOW}]});
         object["spec"]["strategy"] = json!({"type": "Recreate"});
         let ports: Vec<Value> = ports.iter().map(|port| json!({"containerPort": port, "hostIP": null})).collect();
         object["spec"]["template"]["spec"]["initContainers"] = json!([{"name": "i", "ports": ports, "resources": {}}]);
