@@ -3,6 +3,7 @@
 //! Bounds: body size, time, warnings. Nothing here knows of objects.
 
 mod pretty;
+mod zip;
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -29,6 +30,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::zip::{accepts_gzip, mark_zipped, zipper};
 use crate::app::{App, fresh_uid};
 use crate::held::{self, Account};
 use crate::seats::{Seat, Sorted};
@@ -187,7 +189,7 @@ where
     warn(headers, &remarks.lock().warnings);
     match response.extensions_mut().remove::<Account>() {
         _ if is_head => without_body(response),
-        Some(account) if gzip => held::counted(compress(response, &account).await, &account, is_near),
+        Some(account) if gzip => held::counted(zip::whole(response, &account).await, &account, is_near),
         Some(account) => held::counted(response, &account, is_near),
         None => response,
     }
@@ -251,7 +253,9 @@ where
     // Another server sees to that itself.
     let is_own_object = || path.starts_with("/api") && router::elsewhere(&app, &path, place.as_ref()).is_none();
     let is_pretty = deadline.is_some() && pretty::is_wanted(&parts) && is_own_object();
-    if is_pretty {
+    // What is to be indented is zipped only then.
+    let is_zipped_last = is_pretty && accepts_gzip(&parts.headers);
+    if is_zipped_last {
         parts.headers.remove(header::ACCEPT_ENCODING);
     }
     if let Some(note) = &mut note {
@@ -314,8 +318,10 @@ where
         None => answered,
     };
     answered.map(|mut response| {
-        response.extensions_mut().insert(account);
-        if is_pretty { pretty::indented(response) } else { response }
+        let is_large = response.body().size_hint().exact().is_none_or(|bytes| bytes >= GZIP_BYTES_MIN as u64);
+        response.extensions_mut().insert(account.clone());
+        let response = if is_pretty { pretty::indented(response) } else { response };
+        if is_zipped_last && is_large { zip::as_it_leaves(response, &account) } else { response }
     })
 }
 
@@ -419,43 +425,6 @@ where
         all.extend_from_slice(data);
     }
     Ok(held.along_with(all.into()))
-}
-
-/// Not with a weight, which may be none. Source: apiserver `responsewriters.negotiateContentEncoding`.
-pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
-    let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or("");
-    accepted.split(',').any(|coding| coding.trim() == "gzip")
-}
-
-/// Compresses a large answer whose bytes are all there; streams go as they are.
-async fn compress(response: Response<Body>, account: &Account) -> Response<Body> {
-    let size = response.body().size_hint().exact().unwrap_or(0);
-    if size < GZIP_BYTES_MIN as u64 || response.headers().contains_key(header::CONTENT_ENCODING) {
-        return response;
-    }
-    let (mut parts, body) = response.into_parts();
-    let Ok(collected) = body.collect().await else {
-        return Response::from_parts(parts, full(Bytes::new()));
-    };
-    let bytes = collected.to_bytes();
-    let _waiting = account.hold(bytes.len());
-    let zipped = Box::pin(large::compute(account, bytes.len(), || gzip(&bytes))).await;
-    parts.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    parts.headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
-    Response::from_parts(parts, full(zipped))
-}
-
-/// Compresses at the fastest level that has codes of its own: without these a Secret's base64 wouldn't shrink.
-pub(crate) fn zipper() -> flate2::write::GzEncoder<Vec<u8>> {
-    flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(2))
-}
-
-fn gzip(bytes: &[u8]) -> Vec<u8> {
-    use std::io::Write as _;
-    let mut encoder = zipper();
-    // Writing to memory can't fail.
-    let _ = encoder.write_all(bytes);
-    encoder.finish().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use apiserver_core::negotiate::Encoding;
 use apiserver_core::options::{ListOptions, VersionMatch};
 use apiserver_core::render::{List, Rope, View};
 use bytes::Bytes;
-use http::{HeaderValue, Response, header};
+use http::Response;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use self::writer::Writer;
 use crate::app::App;
 use crate::held::{Account, Held};
-use crate::http::{Body, Call, accepts_gzip, reply};
+use crate::http::{Body, Call, accepts_gzip, mark_zipped, reply};
 use crate::read::{PAGE_BYTES, Pages};
 use crate::router::{Target, view};
 use crate::{conversion, large, read};
@@ -194,8 +194,7 @@ pub(crate) async fn list(app: &Arc<App>, call: &Call, target: &Target) -> Result
     let mut response = reply(http::StatusCode::OK, view.form.encoding.media_type(), Bytes::new());
     *response.body_mut() = in_time(sending, receiver, &call.account, call.deadline);
     if is_zipped {
-        response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        mark_zipped(response.headers_mut());
     }
     Ok(response)
 }

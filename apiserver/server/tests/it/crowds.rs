@@ -168,3 +168,27 @@ fn json_is_indented_for_who_asks_and_for_who_reads_it_as_it_comes() {
         assert_eq!(is_indented(agent, path), wanted, "{agent} {path}");
     }
 }
+
+#[test]
+fn much_is_zipped_for_who_reads_it_as_it_comes_too() {
+    let cluster = Cluster::start();
+    let data = serde_json::Map::from_iter((0..20_000).map(|key| (key.to_string(), "value".into())));
+    let made = post(&cluster, MAPS, &json!({"metadata": {"name": "large"}, "data": data})).1;
+    for (path, media) in [(MAPS, JSON), (MAPS, PROTOBUF), (&format!("{MAPS}/large"), JSON)] {
+        let [plain, zipped] = ["identity", "gzip"].map(|encoding| {
+            let headers = [("user-agent", "curl/8.0"), ("accept", media), ("accept-encoding", encoding)];
+            cluster.ask(Method::GET, path, &headers, b"")
+        });
+        assert_eq!(zipped.headers()["content-encoding"], "gzip", "{path} as {media}");
+        assert!(zipped.body().len() < plain.body().len() / 3, "{path} as {media}");
+        let mut body = Vec::new();
+        flate2::read::GzDecoder::new(&zipped.body()[..]).read_to_end(&mut body).expect("gzip");
+        let read = if media == JSON {
+            assert!(body.starts_with(b"{\n  \""), "{path} isn't indented");
+            serde_json::from_slice(&body).expect("JSON")
+        } else {
+            api::protobuf::decode_object(&body).expect("protobuf")
+        };
+        assert!(read.pointer("/items/0").unwrap_or(&read)["data"] == made["data"], "{path} as {media}");
+    }
+}
