@@ -1,4 +1,4 @@
-//! Pods that go at once: they are marked by one write and removed by the next.
+//! Deletions of several steps: pods that go at once are marked by one write and removed by the next, and a Service takes its Endpoints.
 
 use apiserver_core::{storage_form, stored};
 use etcd_client::{AlarmAction, Client};
@@ -82,4 +82,26 @@ fn a_pod_goes_unmarked_from_a_store_that_is_full() {
     let (code, answer) = call(&cluster, Method::DELETE, &format!("{PODS}/p?gracePeriodSeconds=0"), &[], b"");
     assert_eq!(code, StatusCode::OK, "{answer}");
     assert!(!is_there(&cluster, &format!("{PODS}/p")));
+}
+
+/// Or nobody could make room, nor get rid of such a Service.
+#[test]
+fn a_service_goes_though_its_endpoints_can_be_neither_marked_nor_read() {
+    let (cluster, path) = (Cluster::start(), |rest: &str| format!("/api/v1/namespaces/default/{rest}"));
+    for name in ["kept", "damaged"] {
+        let service = json!({"metadata": {"name": name}, "spec": {"ports": [{"port": 80}]}});
+        assert_eq!(post(&cluster, &path("services"), &service).0, StatusCode::CREATED);
+    }
+    let kept = post(&cluster, &path("endpoints"), &json!({"metadata": {"name": "kept", "finalizers": ["a.io/a"]}})).1;
+    cluster.runtime.block_on(async {
+        let mut store = Client::connect([&cluster.store], None).await.expect("etcd");
+        store.put("/registry/core/endpoints/default/damaged", "{", None).await.expect("an answer");
+    });
+    cluster.lack_of_space(AlarmAction::Activate);
+    for service in ["services/kept", "services/damaged"].map(path) {
+        let (code, answer) = call(&cluster, Method::DELETE, &service, &[], b"");
+        assert_eq!(code, StatusCode::OK, "{answer}");
+        assert!(!is_there(&cluster, &service));
+    }
+    assert_eq!(call(&cluster, Method::GET, &path("endpoints/kept"), &[], b"").1, kept);
 }
