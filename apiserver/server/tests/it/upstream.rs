@@ -1,5 +1,5 @@
-//! The same answers as kube-apiserver's, thousands of times: to [`variations`] and [`grafts`] of every kind, to all [`methods`], to [`expressions`] and their
-//! [`costs`], of its [`roles`] and its [`openapi`] documents, and in [`talk`]s, some of them under other [`settings`].
+//! The same answers as kube-apiserver's, thousands of times: to [`variations`], [`grafts`] and [`histories`] of every kind, to all [`methods`], to
+//! [`expressions`] and their [`costs`], of its [`roles`] and its [`openapi`] documents, and in [`talk`]s, some of them under other [`settings`].
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
@@ -13,6 +13,7 @@ mod costs;
 mod expressions;
 mod gnostic;
 mod grafts;
+mod histories;
 mod methods;
 mod openapi;
 mod roles;
@@ -38,23 +39,34 @@ use crate::cluster::Cluster;
 /// By the names of their cases.
 type Answers = BTreeMap<String, Facts>;
 
+/// Plugins that would add to the corpus' objects what differs each time, or needs controllers.
+const OFF_FOR_SUBJECTS: &[&str] = &["ServiceAccount", "TaintNodesByCondition"];
+
 fn folder() -> PathBuf {
     PathBuf::from("tests/upstream")
 }
 
 #[test]
 fn objects_are_completed_and_refused_alike() {
-    compare("variations", &["ServiceAccount", "TaintNodesByCondition"], 223, variations::answers);
+    compare("variations", OFF_FOR_SUBJECTS, 223, variations::answers);
 }
 
 #[test]
 fn objects_with_parts_of_others_are_completed_and_refused_alike() {
-    compare("grafts", &["ServiceAccount", "TaintNodesByCondition"], 0, grafts::answers);
+    compare("grafts", OFF_FOR_SUBJECTS, 0, grafts::answers);
+}
+
+#[test]
+fn objects_that_many_write_in_many_ways_become_the_same() {
+    let (theirs, mut ours) = both("histories", OFF_FOR_SUBJECTS, as_it_is, histories::answers);
+    // 1.36 has more versions.
+    ours.retain(|case, _| theirs.contains_key(case));
+    hold("histories", &theirs, &ours, 0);
 }
 
 #[test]
 fn each_method_on_each_path_is_answered_alike() {
-    compare("methods", &["ServiceAccount", "TaintNodesByCondition"], 10, methods::answers);
+    compare("methods", OFF_FOR_SUBJECTS, 10, methods::answers);
 }
 
 #[test]
@@ -384,7 +396,9 @@ fn both(
 /// Holds our answers against theirs; so many may differ in their wording alone.
 fn hold(name: &str, theirs: &Answers, ours: &Answers, reworded_max: usize) {
     let listed = std::fs::read_to_string(folder().join("differences.txt")).expect("a list");
-    let listed: Vec<&str> = listed.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).collect();
+    let lines = listed.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": "));
+    let listed =
+        Vec::from_iter(lines.filter(|(of, _)| of.split(' ').any(|one| one == name)).map(|(_, pattern)| pattern));
     let mut outdated: BTreeSet<&str> = listed.iter().copied().collect();
     let (mut unexplained, mut explained, mut reworded) = (0, 0, 0);
     let unasked = Facts::from(["not asked".to_owned()]);

@@ -16,7 +16,7 @@ pub(super) type Facts = BTreeSet<String>;
 pub(super) const WORDS: &str = "says ";
 
 /// What differs each time, and what stands for it. Talks choose addresses and ports below those that are drawn.
-static VOLATILE: LazyLock<[(Regex, &str); 12]> = LazyLock::new(|| {
+static VOLATILE: LazyLock<[(Regex, &str); 13]> = LazyLock::new(|| {
     [
         ("x{100,}", "x…"),
         // 1.36 counts in bytes.
@@ -27,6 +27,7 @@ static VOLATILE: LazyLock<[(Regex, &str); 12]> = LazyLock::new(|| {
         (r"(-5|-|other|!|x{58})[bcdfghj-np-tv-xz24-9]{5}(?-u:\b)", "${1}RANDOM"),
         (r"10\.96\.([1-9][0-9]*\.[0-9]+|0\.0)", "ADDRESS"),
         ("([nN]odePort) = 3(008[6-9]|009[0-9]|0[1-9][0-9]{2}|[12][0-9]{3})$", "$1 is drawn"),
+        (":3(008[6-9]|009[0-9]|0[1-9][0-9]{2}|[12][0-9]{3})/", ":DRAWN/"),
         (r"127\.0\.0\.1:[0-9]+", "HERE"),
         (r#"= "([0-9]+[smhdy]){1,2}"( in a table)"#, "is an age"),
         // Go's own way to write objects, and what they differ in.
@@ -61,6 +62,10 @@ impl Answer {
         Self { code: head.status.as_u16(), headers: head.headers, body, is_line: bytes.ends_with(b"\n") }
     }
 
+    pub(super) fn is_success(&self) -> bool {
+        self.code / 100 == 2
+    }
+
     /// All but who owns which field.
     pub(super) fn facts(&self) -> Facts {
         self.facts_about(|place| !place.contains("/managedFields"))
@@ -81,6 +86,12 @@ impl Answer {
         };
         facts.into_iter().map(steady).collect()
     }
+}
+
+/// What has come and what has gone.
+pub(super) fn news(before: &Facts, after: &Facts) -> Facts {
+    let gone = before.difference(after).map(|fact| format!("{fact} no more"));
+    after.difference(before).cloned().chain(gone).collect()
 }
 
 fn note(value: &Value, place: &str, is_wanted: &dyn Fn(&str) -> bool, facts: &mut Vec<String>) {

@@ -12,7 +12,7 @@ use api::schema::{Element, Shape, TypeId, kind_type};
 use serde_json::Value;
 
 use super::answer::WORDS;
-use super::variations::{self, Changes, Subject};
+use super::variations::{self, Subject};
 use super::{Answers, Server};
 
 /// An object has a case for so many bytes of its JSON.
@@ -23,13 +23,25 @@ const LETTERS_MAX: usize = 60;
 const SIGN: &str = " ← ";
 
 /// What the fields of each type have anywhere in the corpus.
-type Stock = BTreeMap<TypeId, BTreeMap<String, Vec<Value>>>;
+pub(super) type Stock = BTreeMap<TypeId, BTreeMap<String, Vec<Value>>>;
 
 /// A field of the part at a pointer, and what it becomes; null: it goes.
-type Graft<'a> = (&'a str, &'a str, &'a Value);
+pub(super) type Graft<'a> = (String, &'a str, &'a Value);
 
 /// What a server says to every case, but for the words.
 pub(super) async fn answers(server: &Server) -> Answers {
+    let stock = stock();
+    // The cases depend on the subject alone: `object` is what a server has made of that.
+    let changes = |subject: &Subject, object: &Value| {
+        cases(&stock, subject, &[], &mut Dice::of(&subject.name)).iter().map(|case| grafted(object, case)).collect()
+    };
+    let mut answers = variations::answers_to(server, changes).await;
+    answers.retain(|case, _| case.contains(SIGN));
+    answers.values_mut().for_each(|facts| facts.retain(|fact| !fact.starts_with(WORDS)));
+    answers
+}
+
+pub(super) fn stock() -> Stock {
     let mut stock = Stock::new();
     for subject in variations::subjects() {
         for (_, ty, part) in parts_of(&subject) {
@@ -39,37 +51,39 @@ pub(super) async fn answers(server: &Server) -> Answers {
             }
         }
     }
-    let mut answers = variations::answers_to(server, |subject, object| changes(&stock, subject, object)).await;
-    answers.retain(|case, _| case.contains(SIGN));
-    answers.values_mut().for_each(|facts| facts.retain(|fact| !fact.starts_with(WORDS)));
-    answers
+    stock
 }
 
-/// The cases depend on the subject alone: `object` is what a server has made of that.
-fn changes(stock: &Stock, subject: &Subject, object: &Value) -> Changes {
+/// The larger a subject, the more. Of its own metadata only the fields that are named take part.
+pub(super) fn cases<'a>(
+    stock: &'a Stock,
+    subject: &Subject,
+    of_metadata: &[&str],
+    dice: &mut Dice,
+) -> Vec<Vec<Graft<'a>>> {
     let parts = parts_of(subject);
     let fields =
         parts.iter().flat_map(|(place, ty, _)| stock.get(ty).into_iter().flatten().map(move |field| (place, field)));
     let is_identity = |place: &str, name: &str| {
-        place.starts_with("/metadata") || place.is_empty() && ["apiVersion", "kind", "metadata"].contains(&name)
+        place.starts_with("/metadata") && !of_metadata.contains(&name)
+            || place.is_empty() && ["apiVersion", "kind", "metadata"].contains(&name)
     };
     let fields = Vec::from_iter(fields.filter(|(place, (name, _))| !is_identity(place, name)));
-    let mut dice = Dice::of(&subject.name);
     let case = |_| {
         let first = *dice.pick(&fields)?;
         let beside =
             Vec::from_iter(fields.iter().filter(|field| field.0 == first.0 && field.1.0 != first.1.0).copied());
         let (second, third) = (dice.pick(&beside).copied(), dice.pick(&fields).copied().filter(|_| dice.roll(3) == 0));
         let chosen = [first].into_iter().chain(second).chain(third);
-        let grafts = chosen.map(|(place, (name, values))| (&**place, &**name, &values[dice.roll(values.len())]));
-        Some(grafted(object, &Vec::from_iter(grafts)))
+        Some(chosen.map(|(place, (name, values))| (place.clone(), &**name, &values[dice.roll(values.len())])).collect())
     };
     (0..subject.object.to_string().len() / BYTES_A_CASE).filter_map(case).collect()
 }
 
-fn grafted(object: &Value, grafts: &[Graft<'_>]) -> (String, Value) {
+/// The name of a case, and what it makes of an object.
+pub(super) fn grafted(object: &Value, grafts: &[Graft<'_>]) -> (String, Value) {
     let (mut names, mut changed) = (Vec::new(), object.clone());
-    for &(place, name, value) in grafts {
+    for &(ref place, name, value) in grafts {
         // Values may begin alike.
         let text = value.to_string();
         let mark =
@@ -103,15 +117,15 @@ fn parts_of(subject: &Subject) -> Vec<(String, TypeId, &Value)> {
 }
 
 /// Not the library's: that may roll otherwise in its next version. Source: Knuth's MMIX, TAOCP §3.3.4.
-struct Dice(u64);
+pub(super) struct Dice(u64);
 
 impl Dice {
-    fn of(name: &str) -> Self {
+    pub(super) fn of(name: &str) -> Self {
         let seed = std::env::var("KEELSON_SEED").unwrap_or_default();
         Self(crc32fast::hash((seed + name).as_bytes()).into())
     }
 
-    fn roll(&mut self, sides: usize) -> usize {
+    pub(super) fn roll(&mut self, sides: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % sides.max(1)
     }

@@ -76,8 +76,8 @@ impl Server {
         response.into_body().collect().await.expect(path).to_bytes().into()
     }
 
-    pub(super) async fn ask(&self, request: Builder, body: String) -> Answer {
-        let request = request.header("user-agent", "test").body(Body::from(body.into_bytes())).expect("a request");
+    pub(super) async fn ask(&self, request: Builder, body: impl Into<Vec<u8>>) -> Answer {
+        let request = request.header("user-agent", "test").body(Body::from(body.into())).expect("a request");
         // kube-apiserver drops the connection when it panics, which some of these make it do.
         let Ok(response) = self.client.send(request).await else { return Answer::default() };
         let (head, body) = response.into_parts();

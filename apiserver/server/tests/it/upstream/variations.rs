@@ -11,6 +11,7 @@ use http::request::Builder;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
+use super::answer::news;
 use super::{Answers, Server, folder};
 
 /// Requests that are answered side by side.
@@ -44,12 +45,16 @@ fn subject(object: Value) -> Subject {
     let mut same =
         all.filter(|one| (one.group, one.version, one.kind) == (group, number, kind) && one.subresource.is_none());
     let resource = same.next().unwrap_or_else(|| panic!("no resource for {version} {kind}"));
-    let root = if group.is_empty() { "/api" } else { "/apis" };
     let place =
         if resource.namespaced { format!("/namespaces/{}", text("/metadata/namespace")) } else { String::new() };
-    let collection = format!("{root}/{version}{place}/{}", resource.name);
+    let collection = format!("{}{place}/{}", root(resource), resource.name);
     let name = format!("{kind} {}{}", text("/metadata/name"), text("/metadata/generateName"));
     Subject { name, resource, collection, object }
+}
+
+/// The path of a resource's group and version.
+pub(super) fn root(resource: &Resource) -> String {
+    format!("/{}/{}", if resource.group.is_empty() { "api" } else { "apis" }, resource.api_version())
 }
 
 /// Objects that were changed, each with a name that begins with the place.
@@ -124,11 +129,16 @@ pub(super) async fn answers(server: &Server) -> Answers {
     answers_to(server, |_, object| changes(object)).await
 }
 
-/// The same for any changes of a subject's object, as it is to be made or as it was.
-pub(super) async fn answers_to(server: &Server, changes: impl Fn(&Subject, &Value) -> Changes) -> Answers {
+/// Those that subjects live in.
+pub(super) async fn make_namespaces(server: &Server) {
     for namespace in ["default", "team-limits"] {
         server.json("POST", "/api/v1/namespaces", &json!({"metadata": {"name": namespace}})).await;
     }
+}
+
+/// What a server says to any changes of a subject's object, as it is to be made or as it was.
+pub(super) async fn answers_to(server: &Server, changes: impl Fn(&Subject, &Value) -> Changes) -> Answers {
+    make_namespaces(server).await;
     let (subjects, mut answers) = (subjects(), Answers::new());
     for subject @ Subject { name, collection, object, .. } in &subjects {
         let is_read = |how: &str| object["kind"] == "Node" || !how.starts_with("/status");
@@ -191,11 +201,7 @@ async fn vary(
     let changes = changes.into_iter().filter(|(how, _)| is_read(how));
     let asked = stream::iter(changes).map(async |(how, body)| {
         let answer = server.json(method, &path, &body).await;
-        let mut facts = answer.facts();
-        if answer.code / 100 == 2 {
-            let gone = usual.difference(&facts).map(|fact| format!("{fact} no more"));
-            facts = facts.difference(&usual).cloned().chain(gone).collect();
-        }
+        let facts = if answer.is_success() { news(&usual, &answer.facts()) } else { answer.facts() };
         (format!("{name}: {how}"), facts)
     });
     let mut answers: Answers = asked.buffer_unordered(TOGETHER).collect().await;
