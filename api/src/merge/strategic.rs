@@ -115,20 +115,15 @@ fn merge_member(
                 map.remove(key);
             }
         }
-        Value::Array(items) => match field {
-            Some(field) if field.patch_strategy.merge => {
-                let slot = map.entry(key).or_insert_with(|| Value::Array(Vec::new()));
-                if !slot.is_array() {
-                    *slot = Value::Array(Vec::new());
-                }
-                if let Value::Array(target) = slot {
-                    let before = places(field.patch_merge_key, target);
-                    merge_lists(field, target, items)?;
-                    let order = patch.get(&format!("{SET_ORDER}{key}")).and_then(Value::as_array).unwrap_or(items);
-                    reorder(field.patch_merge_key, target, &before, order);
-                }
+        Value::Array(items) => match field.filter(|field| field.patch_strategy.merge) {
+            Some(field) => {
+                let order = patch.get(&format!("{SET_ORDER}{key}")).and_then(Value::as_array);
+                let target =
+                    map.remove(key).and_then(|was| if let Value::Array(list) = was { Some(list) } else { None });
+                let merged = merge_lists(field, target.unwrap_or_default(), items, order.map(Vec::as_slice))?;
+                map.insert(key.to_owned(), merged.into());
             }
-            _ => {
+            None => {
                 map.insert(key.to_owned(), cleaned(change));
             }
         },
@@ -161,37 +156,61 @@ fn delete_from(map: &mut Map<String, Value>, list: &str, values: &Value) -> Resu
     Ok(())
 }
 
-fn merge_lists(field: &Field, target: &mut Vec<Value>, items: &[Value]) -> Result<(), PatchError> {
-    let Some(key) = field.patch_merge_key else {
-        // Scalars: a set that grows.
-        let mut known: HashSet<&Value> = target.iter().collect();
-        let new: Vec<Value> = items.iter().filter(|item| !item.is_object() && known.insert(item)).cloned().collect();
-        target.extend(new);
-        return Ok(());
-    };
-    if items.iter().any(|item| item.get(PATCH).and_then(Value::as_str) == Some("replace")) {
-        *target = items.iter().filter(|item| item.get(PATCH).is_none()).map(cleaned).collect();
+/// `order` is what `$setElementOrder` says; without it the patch's own elements say it.
+fn merge_lists(
+    field: &Field,
+    mut target: Vec<Value>,
+    items: &[Value],
+    order: Option<&[Value]>,
+) -> Result<Vec<Value>, PatchError> {
+    let key = field.patch_merge_key;
+    order.iter().try_for_each(|order| check_order(field, items, order))?;
+    // With nothing to merge it into a list is taken as it is, though two of its elements have one key: ports of two protocols.
+    if target.is_empty() || items.iter().any(|item| item[PATCH] == "replace") {
+        let mut taken = cleaned_list(items);
+        reorder(key, &mut taken, &HashMap::new(), order.unwrap_or_default());
+        return Ok(taken);
+    }
+    let length = target.len();
+    // Deletions come first, wherever they stand. Source: `mergeSliceWithSpecialElements`.
+    let deletions = items.iter().filter(|item| item[PATCH] == "delete");
+    let deleted: HashSet<&Value> = deletions.map(|item| identity(key, item)).filter(|id| !id.is_null()).collect();
+    target.retain(|item| !deleted.contains(identity(key, item)));
+    let kept = target.len();
+    match key {
+        Some(key) => merge_by_key(field, key, &mut target, items)?,
+        None => {
+            // Scalars: a set that grows.
+            let mut known: HashSet<&Value> = target.iter().collect();
+            let new = Vec::from_iter(items.iter().filter(|item| !item.is_object() && known.insert(item)).cloned());
+            target.extend(new);
+        }
+    }
+    // Under an order, one new element for each that was deleted counts as having stood at the end: Go has merged into the very array
+    // that it then takes for the original. So what `kubectl apply` renames stays behind what others have added.
+    let stood = if order.is_some() { length.min(target.len()) } else { kept };
+    let before = places(key, &target[..stood]);
+    reorder(key, &mut target, &before, order.unwrap_or(items));
+    Ok(target)
+}
+
+/// An order has the patch's elements as they stand in it. That of `kubectl apply` may not if two have one key, and one would be lost.
+/// Source: `validatePatchWithSetOrderList`.
+fn check_order(field: &Field, items: &[Value], order: &[Value]) -> Result<(), PatchError> {
+    let key = field.patch_merge_key;
+    let (mut named, mut rest) = (items.iter().filter(|item| item.get(PATCH).is_none()), order.iter());
+    if order.is_empty() || named.all(|item| rest.any(|other| identity(key, other) == identity(key, item))) {
         return Ok(());
     }
-    merge_by_key(field, key, target, items)
+    bad(format!("the order in patch list {0} doesn't match {SET_ORDER}{0}: do two elements have one key?", field.name))
 }
 
 fn merge_by_key(field: &Field, key: &str, target: &mut Vec<Value>, items: &[Value]) -> Result<(), PatchError> {
-    let is_new = target.is_empty();
-    // Deletions come first, wherever they stand. Source: `mergeSliceWithSpecialElements`.
-    let deletions = items.iter().filter(|item| item[PATCH] == "delete");
-    let deleted: HashSet<&Value> = deletions.map(|item| &item[key]).filter(|id| !id.is_null()).collect();
-    target.retain(|item| !deleted.contains(&item[key]));
     let (mut places, mut named, mut repeats) = (places(Some(key), target), HashSet::new(), 0);
     for item in items {
         let Value::Object(changes) = item else { return bad(format!("an element of {} is not an object", field.name)) };
         let directive = changes.get(PATCH).and_then(Value::as_str).unwrap_or("merge");
         let Some(id) = changes.get(key) else {
-            // There is nothing to merge it with: validation says what it lacks.
-            if is_new {
-                target.push(cleaned(item));
-                continue;
-            }
             return bad(format!("map: {item} does not contain declared merge key: {key}"));
         };
         repeats += usize::from(changes.values().any(|part| part.is_array() || part.is_object()) && !named.insert(id));
@@ -249,9 +268,13 @@ fn reorder(key: Option<&str>, items: &mut Vec<Value>, before: &HashMap<Value, us
 fn cleaned(value: &Value) -> Value {
     match value {
         Value::Object(map) => Value::Object(cleaned_map(map)),
-        Value::Array(list) => Value::Array(list.iter().filter(|i| i.get(PATCH).is_none()).map(cleaned).collect()),
+        Value::Array(list) => Value::Array(cleaned_list(list)),
         scalar => scalar.clone(),
     }
+}
+
+fn cleaned_list(list: &[Value]) -> Vec<Value> {
+    list.iter().filter(|item| item.get(PATCH).is_none()).map(cleaned).collect()
 }
 
 fn cleaned_map(map: &Map<String, Value>) -> Map<String, Value> {

@@ -99,6 +99,14 @@ fn directives_delete_replace_and_order() {
     );
 }
 
+/// Ports are merged by their numbers alone, and a name server has one for two protocols.
+#[test]
+fn a_list_that_was_not_there_is_taken_whole() {
+    let ports = json!([{"containerPort": 53, "protocol": "TCP"}, {"containerPort": 53, "protocol": "UDP"}]);
+    let with_ports = pod(json!([{"name": "a", "ports": ports}]));
+    check(("", "Pod"), pod(json!([{"name": "a"}])), with_ports.clone(), with_ports);
+}
+
 #[test]
 fn retained_keys_drop_the_others() {
     check(
