@@ -4,7 +4,8 @@
 //!          that depends on who has written what before.
 //! Idea.    Each subject is applied. Then, round after round, grafts are tried on it in ways that the dice choose, and the first of a
 //!          round that would go through is carried out, twice. An answer is noted by what it changes, owners of fields included.
-//!          What has become of the object is then read in every form, and put back.
+//!          What has become of the object is then read in every form, and put back. The last third of the rounds meets it while it is
+//!          being deleted.
 //!
 //! Once two servers have carried out different writes, their later answers about that subject differ too: read the first.
 
@@ -66,7 +67,12 @@ pub(super) async fn answers(server: &Server) -> Answers {
 
 async fn history(server: &Server, stock: &Stock, subject: &Subject) -> Answers {
     let (mut dice, mut answers) = (Dice::of(&format!("history of {}", subject.name)), Answers::new());
-    for (number, cases) in grafts::cases(stock, subject, OF_METADATA, &mut dice).chunks(ROUND).enumerate() {
+    let cases = grafts::cases(stock, subject, OF_METADATA, &mut dice);
+    let all_rounds = cases.len().div_ceil(ROUND);
+    for (number, cases) in cases.chunks(ROUND).enumerate() {
+        if number == all_rounds * 2 / 3 {
+            answers.insert(format!("{} {number:03} marked", subject.name), mark(server, subject).await);
+        }
         let cases = Vec::from_iter(cases.iter().map(|case| (WAYS[dice.roll(WAYS.len())], &case[..])));
         let of_round = [other_forms(server, subject).await, round(server, subject, &cases).await].into_iter().flatten();
         answers.extend(of_round.map(|(step, facts)| (format!("{} {number:03} {step}", subject.name), facts)));
@@ -74,9 +80,20 @@ async fn history(server: &Server, stock: &Stock, subject: &Subject) -> Answers {
     answers
 }
 
+/// Deletes an object that a finalizer keeps, for as long as nobody takes that away.
+async fn mark(server: &Server, subject: &Subject) -> Facts {
+    let (path, finalizers) = (path_of(subject), json!(["example.com/keep"]));
+    let (stored, case) = (read(server, &path, JSON).await, [("/metadata".to_owned(), "finalizers", &finalizers)]);
+    let kept = Write::new(subject, Way::Strategic, &stored.body, &case).send(server, "").await;
+    change(&kept, &server.json("DELETE", &path, &json!({})).await)
+}
+
 /// Tries all, and carries out the first that would go through, twice.
 async fn round(server: &Server, subject: &Subject, cases: &[(Way, &[Graft<'_>])]) -> Answers {
     let stored = read(server, &path_of(subject), JSON).await;
+    if !stored.is_success() {
+        return Answers::from([("gone".to_owned(), stored.facts())]);
+    }
     let writes = Vec::from_iter(cases.iter().map(|&(way, case)| Write::new(subject, way, &stored.body, case)));
     let tried: Vec<Answer> =
         stream::iter(&writes).map(|write| write.send(server, "&dryRun=All")).buffered(TOGETHER).collect().await;
@@ -101,12 +118,18 @@ async fn other_forms(server: &Server, subject: &Subject) -> Answers {
     let row = read(server, &path, "application/json;as=Table;v=v1;g=meta.k8s.io").await;
     let row = row.facts_about(|place| place.starts_with("/rows/") && !place.contains("/object/"));
     let (in_json, mut answers) = (read(server, &path, JSON).await, Answers::from([("read as a row".to_owned(), row)]));
+    if !in_json.is_success() {
+        return answers;
+    }
     for version in storage_form::versions(own) {
         let seen = read(server, &path.replacen(&variations::root(own), &variations::root(version), 1), PROTOBUF).await;
         // 1.34 doesn't serve all.
         if seen.is_success() {
             answers.insert(format!("read in {}", version.api_version()), news(&in_json.facts(), &seen.facts()));
         }
+    }
+    if api::resources::find_subresource(own.group, own.version, own.name, "scale").is_some() {
+        answers.insert("read as a scale".to_owned(), read(server, &format!("{path}/scale"), JSON).await.facts());
     }
     let back = Write::new(subject, Way::Protobuf, &in_json.body, &[]).send(server, "").await;
     answers.insert("put back".to_owned(), change(&in_json, &back));
