@@ -49,7 +49,7 @@ fn a_deletion_spares_what_its_own_patch_brings() {
 fn a_small_patch_cannot_go_through_a_long_list_without_end() {
     let again = pod(vec![json!({"name": "a", "env": [{"name": "x"}]}); 100].into());
     let pods = crate::schema::kind_type("", "v1", "Pod").expect("pods");
-    let refusal = strategic(pods, &mut pod(json!([])), &again).expect_err("too often");
+    let refusal = strategic(pods, &mut pod(json!([{"name": "a"}])), &again).expect_err("too often");
     assert_eq!(refusal.to_string(), "containers names its elements again more than 16 times");
 
     let steps = vec![json!({"op": "add", "path": "/list/0", "value": 0}); 2000];

@@ -122,12 +122,12 @@ fn volumes_have_one_source_and_a_name() {
         {"name": "d", "nfs": {"path": "x"}}, {"name": "e", "persistentVolumeClaim": {}}, {"name": "f", "csi": {}},
         {"name": "g", "downwardAPI": {"items": [{"path": "/a"}, {"path": "b", "fieldRef": {"fieldPath": "status.podIP"}},
             {"path": "c", "resourceFieldRef": {"resource": "limits.cpu"}}]}},
-        {"name": "h", "hostPath": {"path": "/a/../b", "type": "Disk"}}]);
+        {"name": "h", "hostPath": {"path": "/a/../b", "type": "Disk"}}, {"name": "a", "emptyDir": {}}]);
     check(
         "Pod",
         pod(json!({ "volumes": volumes })),
         expect![[r#"
-            spec.volumes[1].name: Duplicate value: "a" (Duplicate)
+            spec.volumes[9].name: Duplicate value: "a" (Duplicate)
             spec.volumes[0].hostPath: Forbidden: may not specify more than 1 volume type (Forbidden)
             spec.volumes[0].emptyDir.sizeLimit: Forbidden: SizeLimit field must be a valid resource quantity (Forbidden)
             spec.volumes[2].name: Invalid value: "B": a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?') (Invalid)
