@@ -36,16 +36,16 @@ impl Requirement {
         if let Some(objection) = names::qualified_name(key).first() {
             return Err(SelectorError(format!("key: Invalid value: {key:?}: {objection}")));
         }
+        if matches!(operator, Operator::GreaterThan | Operator::LessThan)
+            && let Some(value) = values.iter().find(|value| value.parse::<i64>().is_err())
+        {
+            let why = "for 'Gt', 'Lt' operators, the value must be an integer";
+            return Err(SelectorError(format!("values[0]: Invalid value: {value:?}: {why}")));
+        }
         for value in &values {
             if let Some(objection) = names::label_value(value).first() {
                 return Err(SelectorError(format!("values[0][{key}]: Invalid value: {value:?}: {objection}")));
             }
-        }
-        let whole = |v: &String| v.parse::<i64>().is_ok();
-        if matches!(operator, Operator::GreaterThan | Operator::LessThan) && !values.iter().all(whole) {
-            return Err(SelectorError(
-                "values[0]: Invalid value: for 'Gt', 'Lt' operators, the value must be an integer".to_owned(),
-            ));
         }
         values.sort();
         Ok(Self { key: key.to_owned(), operator, values })
@@ -146,24 +146,19 @@ impl fmt::Display for Selector {
 /// # Errors
 /// [`SelectorError`] says what is wrong where.
 pub fn parse(text: &str) -> Result<Selector, SelectorError> {
-    let mut lexer = Lexer { rest: text };
-    let mut requirements = Vec::new();
-    loop {
-        lexer.skip_space();
-        if lexer.rest.is_empty() {
-            if text.trim_end().ends_with(',') {
-                return Err(SelectorError("found '', expected: identifier after ','".to_owned()));
-            }
-            break;
+    let (mut lexer, mut requirements) = (Lexer { rest: text }, Vec::new());
+    let mut expected = "!, identifier, or 'end of string'";
+    let mut goes_on = !lexer.peek().is_empty();
+    while goes_on {
+        if lexer.peek() != "!" && !is_word(lexer.peek()) {
+            return Err(lexer.unexpected(expected));
         }
-        requirements.push(lexer.requirement()?);
-        lexer.skip_space();
-        if lexer.rest.is_empty() {
-            break;
-        }
-        if !lexer.take(",") {
-            return Err(SelectorError(format!("found '{}', expected: ',' or 'end of string'", lexer.word())));
-        }
+        let requirement = lexer.requirement();
+        requirements.push(requirement.map_err(|why| SelectorError(format!("unable to parse requirement: {why}")))?);
+        (goes_on, expected) = (lexer.take(","), "identifier after ','");
+    }
+    if !lexer.peek().is_empty() {
+        return Err(lexer.unexpected("',' or 'end of string'"));
     }
     requirements.sort_by(|a, b| a.key.cmp(&b.key));
     Ok(Selector(requirements))
@@ -213,84 +208,103 @@ pub fn from_label_selector(selector: &Value) -> Result<Selector, SelectorError> 
     Ok(Selector(requirements))
 }
 
+const BLANKS: [char; 4] = [' ', '\t', '\r', '\n'];
+const SYMBOLS: [char; 7] = ['=', '!', '(', ')', ',', '>', '<'];
+
+/// Whether a token is a key, a value, `in` or `notin`.
+fn is_word(token: &str) -> bool {
+    !token.is_empty() && !token.starts_with(SYMBOLS)
+}
+
 struct Lexer<'a> {
     rest: &'a str,
 }
 
 impl<'a> Lexer<'a> {
-    fn skip_space(&mut self) {
-        self.rest = self.rest.trim_start_matches([' ', '\t', '\r', '\n']);
+    /// The next token; empty at the end.
+    fn peek(&mut self) -> &'a str {
+        self.rest = self.rest.trim_start_matches(BLANKS);
+        let length = match self.rest {
+            rest if rest.starts_with("==") || rest.starts_with("!=") => 2,
+            rest if rest.starts_with(SYMBOLS) => 1,
+            rest => rest.find(|next| BLANKS.contains(&next) || SYMBOLS.contains(&next)).unwrap_or(rest.len()),
+        };
+        &self.rest[..length]
     }
 
     fn take(&mut self, token: &str) -> bool {
-        match self.rest.strip_prefix(token) {
-            Some(rest) => {
-                self.rest = rest;
-                true
-            }
-            None => false,
+        let is_next = self.peek() == token;
+        if is_next {
+            self.rest = &self.rest[token.len()..];
         }
+        is_next
     }
 
-    /// The next run of characters that aren't special.
+    /// Takes the next token if it is a word; else that is empty.
     fn word(&mut self) -> &'a str {
-        let end = self.rest.find([' ', '\t', '\r', '\n', '=', '!', '(', ')', ',', '>', '<']).unwrap_or(self.rest.len());
-        let (word, rest) = self.rest.split_at(end);
-        self.rest = rest;
-        word
+        let next = self.peek();
+        if is_word(next) && self.take(next) { next } else { "" }
+    }
+
+    fn unexpected(&mut self, expected: &str) -> SelectorError {
+        SelectorError(format!("found '{}', expected: {expected}", self.peek()))
+    }
+
+    fn ends_requirement(&mut self) -> bool {
+        matches!(self.peek(), "" | ",")
     }
 
     fn requirement(&mut self) -> Result<Requirement, SelectorError> {
-        if self.take("!") {
-            self.skip_space();
-            let key = self.word();
-            return Requirement::new(key, Operator::DoesNotExist, Vec::new());
-        }
-        let key = self.word();
+        let (is_negated, key) = (self.take("!"), self.word());
         if key.is_empty() {
-            let found = self.rest.chars().next().unwrap_or(' ');
-            return Err(SelectorError(format!("found '{found}', expected: !, identifier, or 'end of string'")));
+            return Err(self.unexpected("identifier"));
         }
-        self.skip_space();
-        let operator = if self.rest.is_empty() || self.rest.starts_with(',') {
-            return Requirement::new(key, Operator::Exists, Vec::new());
-        } else if self.take("==") || self.take("=") {
-            Operator::Equals
-        } else if self.take("!=") {
-            Operator::NotEquals
-        } else if self.take(">") {
-            Operator::GreaterThan
-        } else if self.take("<") {
-            Operator::LessThan
-        } else {
-            match self.word() {
-                "in" => Operator::In,
-                "notin" => Operator::NotIn,
-                other => {
-                    return Err(SelectorError(format!("found '{other}', expected: in, notin, =, ==, !=, gt, lt")));
-                }
-            }
+        if is_negated || self.ends_requirement() {
+            return Requirement::new(
+                key,
+                if is_negated { Operator::DoesNotExist } else { Operator::Exists },
+                Vec::new(),
+            );
+        }
+        let token = self.peek();
+        let operator = match token {
+            "=" | "==" => Operator::Equals,
+            "!=" => Operator::NotEquals,
+            ">" => Operator::GreaterThan,
+            "<" => Operator::LessThan,
+            "in" => Operator::In,
+            "notin" => Operator::NotIn,
+            _ => return Err(self.unexpected("in, notin, =, ==, !=, gt, lt")),
         };
-        self.skip_space();
-        let values =
-            if matches!(operator, Operator::In | Operator::NotIn) { self.set()? } else { vec![self.word().to_owned()] };
-        Requirement::new(key, operator, values)
+        self.take(token);
+        if matches!(operator, Operator::In | Operator::NotIn) {
+            return Requirement::new(key, operator, self.set()?);
+        }
+        let value = self.word();
+        if value.is_empty() && !self.ends_requirement() {
+            return Err(self.unexpected("identifier"));
+        }
+        Requirement::new(key, operator, vec![value.to_owned()])
     }
 
+    /// Where a value is left out, it is the empty one.
     fn set(&mut self) -> Result<Vec<String>, SelectorError> {
         if !self.take("(") {
-            return Err(SelectorError(format!("found '{}' expected: '('", self.word())));
+            return Err(SelectorError(format!("found '{}' expected: '('", self.peek())));
         }
         let mut values = Vec::new();
         loop {
-            self.skip_space();
-            values.push(self.word().to_owned());
-            self.skip_space();
+            let value = self.word();
+            values.push(value.to_owned());
             if self.take(")") {
                 return Ok(values);
             }
             if !self.take(",") {
-                return Err(SelectorError(format!("found '{}', expected: ',' or ')'", self.word())));
+                return Err(self.unexpected(match (value, values.len()) {
+                    ("", 1) => "',', ')' or identifier",
+                    ("", _) => "',', or identifier",
+                    _ => "',' or ')'",
+                }));
             }
         }
     }

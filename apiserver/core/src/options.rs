@@ -101,7 +101,7 @@ impl ListOptions {
     pub fn parse(query: &Query, watch: bool) -> Result<Self, Status> {
         let bad = |what: &dyn std::fmt::Display| Status::bad_request(what.to_string());
         let selector = query.get("labelSelector").unwrap_or("");
-        let labels = labels::parse(selector).map_err(|e| bad(&format!("unable to parse requirement: {e}")))?;
+        let labels = labels::parse(selector).map_err(|e| bad(&e))?;
         let fields = fields::parse(query.get("fieldSelector").unwrap_or("")).map_err(|e| bad(&e))?;
         check_version_match(query, watch)?;
         let resource_version = query.filled("resourceVersion").map(parse_version).transpose()?;
