@@ -90,7 +90,12 @@ impl Access {
                 None => why_not = "what the pods of nodes need has not been read yet".to_owned(),
             }
         }
-        self.policy.read().allows(user, wanted).ok_or(why_not)
+        let policy = self.policy.read();
+        policy.allows(user, wanted).ok_or_else(|| match aggregate(&policy.missing_roles(user, wanted.namespace)) {
+            None => why_not,
+            Some(missing) if why_not.is_empty() => format!("RBAC: {missing}"),
+            Some(missing) => format!("{why_not}\nRBAC: {missing}"),
+        })
     }
 
     /// As [`Access::judge`], but refuses no node for what hasn't been read yet.
@@ -107,6 +112,20 @@ impl Access {
     /// All that a user may do in a namespace.
     pub(crate) fn rights(&self, user: &User, namespace: &str) -> Rights {
         self.policy.read().rights(user, namespace)
+    }
+
+    /// As [`Policy::missing_roles`].
+    pub(crate) fn missing_roles(&self, user: &User, namespace: &str) -> Vec<String> {
+        self.policy.read().missing_roles(user, namespace)
+    }
+}
+
+/// Faults in one text, if there are any. Source: apimachinery `pkg/util/errors`.
+pub(crate) fn aggregate(faults: &[String]) -> Option<String> {
+    match faults {
+        [] => None,
+        [one] => Some(one.clone()),
+        all => Some(format!("[{}]", all.join(", "))),
     }
 }
 
@@ -251,6 +270,11 @@ pub(crate) async fn check_grant(
         && !uncovered(access, user, "", &Rule::all_of(&everything)).await?.is_empty()
     {
         return refuse("must have cluster-admin privileges to use the aggregationRule");
+    }
+    if is_binding && namespace.is_empty() && asked == "roles" {
+        return Err(Status::bad_request(format!(
+            "a ClusterRoleBinding has no namespace in which to find the Role {name:?}"
+        )));
     }
     let given = if is_binding {
         access.policy.read().rules_of(new).ok_or_else(|| Status::not_found(RBAC, resource.name, name))?

@@ -120,13 +120,12 @@ async fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Sta
     let silent = [node::name_of(user).map(|_| "node"), access::outside(app).map(|_| "webhook")].into_iter().flatten();
     let silent = silent.map(|who| format!("{who} authorizer does not support user rule resolution"));
     let too_many = (bytes > RULES_BYTES_MAX).then(|| "the user has more rules than are listed".to_owned());
-    let silent: Vec<_> = silent.chain(too_many).collect();
+    let mut silent: Vec<_> = silent.chain(too_many).collect();
     let mut status = json!({"incomplete": !silent.is_empty()});
     (status["resourceRules"], status["nonResourceRules"]) = (shown(resources), shown(paths));
-    match &silent[..] {
-        [] => {}
-        [one] => status["evaluationError"] = one.as_str().into(),
-        all => status["evaluationError"] = format!("[{}]", all.join(", ")).into(),
+    silent.extend(access.missing_roles(user, namespace));
+    if let Some(faults) = access::aggregate(&silent) {
+        status["evaluationError"] = faults.into();
     }
     Ok(status)
 }

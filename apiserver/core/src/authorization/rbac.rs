@@ -108,7 +108,8 @@ impl Met {
 
 /// A role that a user has, and from whom.
 struct Held<'a> {
-    role: &'a Role,
+    /// `None` if there is none of that name.
+    role: Option<&'a Role>,
     binding: &'a str,
     namespace: &'a str,
     reference: &'a RoleRef,
@@ -180,21 +181,37 @@ impl Policy {
         let mut met = Met::default();
         given.filter_map(move |(namespace, subject, (binding, reference))| {
             let is_new = met.counts(binding.as_ptr().addr(), reference.name.len());
-            let role = is_new.then(|| self.role(namespace, reference)).flatten()?;
+            let role = is_new.then(|| self.role(namespace, reference))?;
             let held = Held { role, binding, namespace, reference, subject };
-            met.counts(std::ptr::from_ref(role).addr(), role.bytes).then_some(held)
+            role.is_none_or(|role| met.counts(std::ptr::from_ref(role).addr(), role.bytes)).then_some(held)
         })
     }
 
     /// Why a user may do this; `None` if no rule says so (R1).
     pub fn allows(&self, user: &User, wanted: &Attributes<'_>) -> Option<String> {
         let mut held = self.held(user, wanted.namespace);
-        held.find(|held| held.role.rules.iter().any(|rule| rule.allows(wanted))).map(|held| held.reason())
+        let allows = |role: &Role| role.rules.iter().any(|rule| rule.allows(wanted));
+        held.find(|held| held.role.is_some_and(allows)).map(|held| held.reason())
+    }
+
+    /// Some of the roles that a user is given and that aren't there, as he is told of them: a misspelt one is often why he is refused.
+    pub fn missing_roles(&self, user: &User, namespace: &str) -> Vec<String> {
+        const TOLD_MAX: usize = 16;
+        let mut told = Vec::new();
+        for Held { reference, .. } in self.held(user, namespace).filter(|held| held.role.is_none()).take(TOLD_MAX) {
+            let kind = if reference.is_cluster { "clusterrole" } else { "role" };
+            let name: String = reference.name.chars().take(253).collect();
+            let missing = format!("{kind}.rbac.authorization.k8s.io {name:?} not found");
+            if !told.contains(&missing) {
+                told.push(missing);
+            }
+        }
+        told
     }
 
     /// All that a user may do in a namespace.
     pub fn rights(&self, user: &User, namespace: &str) -> Rights {
-        Rights(self.held(user, namespace).map(|held| held.role.rules.clone()).collect())
+        Rights(self.held(user, namespace).filter_map(|held| Some(held.role?.rules.clone())).collect())
     }
 }
 

@@ -48,7 +48,7 @@ fn is_resource(known: &str, wanted: &Attributes<'_>) -> bool {
 }
 
 fn has_url(list: &[String], wanted: &str) -> bool {
-    list.iter().any(|known| known == wanted || known.strip_suffix('*').is_some_and(|start| wanted.starts_with(start)))
+    list.iter().any(|known| known == wanted || known.ends_with('*') && wanted.starts_with(known.trim_end_matches('*')))
 }
 
 impl Rule {
