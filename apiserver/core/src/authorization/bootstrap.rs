@@ -97,16 +97,20 @@ fn binding(kind: &str, namespace: &str, name: &str, role_kind: &str, role: &str,
 }
 
 fn rule(words: &[&str]) -> Option<Rule> {
-    let list = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
-    let verbs = |text: &str| -> Vec<String> {
+    let sorted = |mut words: Vec<String>| {
+        words.sort();
+        words
+    };
+    let list = |text: &str| sorted(text.split(',').map(str::to_owned).collect());
+    let verbs = |text: &str| {
         let verb = |verb: &str| match verb {
             "read" => READ.map(str::to_owned).to_vec(),
             "write" => WRITE.map(str::to_owned).to_vec(),
             verb => vec![verb.to_owned()],
         };
-        text.split(',').flat_map(verb).collect()
+        sorted(text.split(',').flat_map(verb).collect())
     };
-    let groups = |text: &str| text.split(',').map(|g| if g == "core" { "" } else { g }.to_owned()).collect();
+    let groups = |text: &str| sorted(text.split(',').map(|g| if g == "core" { "" } else { g }.to_owned()).collect());
     match words {
         ["events"] => rule(&["create,update,patch", "core,events.k8s.io", "events"]),
         ["url", allowed, urls] => Some(Rule { verbs: verbs(allowed), urls: list(urls), ..Rule::default() }),
