@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::names;
 use serde_json::{Value, json};
 
 /// The group of everybody who proved who he is.
@@ -92,5 +93,7 @@ pub fn service_account_name(namespace: &str, name: &str) -> String {
 
 /// Namespace and name of the ServiceAccount that a user name is of; `None` if it is somebody else's.
 pub fn service_account(user: &str) -> Option<(&str, &str)> {
-    user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')
+    let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')?;
+    (names::dns1123_label(namespace).is_empty() && names::dns1123_subdomain(name).is_empty())
+        .then_some((namespace, name))
 }
