@@ -116,6 +116,8 @@ pub fn check_preconditions(resource: &Resource, options: &DeleteOptions, object:
 /// Returns whether the list changed. Source: registry `store.go` deletionFinalizersForGarbageCollection.
 fn add_finalizer(resource: &Resource, options: &DeleteOptions, object: &mut Value) -> bool {
     let wanted = match options.propagation {
+        // Nobody would remove it.
+        _ if !kinds::is_collected(resource) => None,
         Some(Propagation::Foreground) => Some("foregroundDeletion"),
         Some(Propagation::Orphan) => Some("orphan"),
         Some(Propagation::Background) => None,
@@ -128,16 +130,13 @@ fn add_finalizer(resource: &Resource, options: &DeleteOptions, object: &mut Valu
             }
         }
     };
-    if !kinds::is_collected(resource) {
+    let (of_policies, others): (Vec<&str>, Vec<&str>) =
+        meta::finalizers(object).into_iter().partition(|f| matches!(*f, "foregroundDeletion" | "orphan"));
+    // They keep their places: a JSON patch removes one by its index.
+    if of_policies == wanted.as_slice() {
         return false;
     }
-    let before: Vec<String> = meta::finalizers(object).into_iter().map(str::to_owned).collect();
-    let mut after: Vec<String> =
-        before.iter().filter(|f| !matches!(f.as_str(), "foregroundDeletion" | "orphan")).cloned().collect();
-    after.extend(wanted.map(str::to_owned));
-    if before == after {
-        return false;
-    }
+    let after: Vec<String> = others.into_iter().chain(wanted).map(str::to_owned).collect();
     if after.is_empty() {
         meta::unset(object, "finalizers");
     } else {
