@@ -158,6 +158,7 @@ impl<'a> Admission<'a> {
             complete(new).await?;
         }
         judges.mutate_again(again, old, new).await?;
+        self.call.warn(managers::restore(&asked, new));
         self.call.warn(lifecycle::drop_repeated_owners(new, true));
         if old.is_null() && self.target.resource.group == kinds::CERTIFICATES {
             // Who asks for a certificate is no judge's to say.
@@ -171,7 +172,7 @@ impl<'a> Admission<'a> {
         if self.has_judges() {
             *new = with_owners(new.take(), owned.as_deref());
         }
-        if self.mutate(&Value::Null, new).await?.is_some() && managers::are_well_formed(new) {
+        if self.mutate(&Value::Null, new).await?.is_some() {
             *owned = managed::as_json(&managers::read(new));
         }
         Ok(())

@@ -66,7 +66,7 @@ pub(crate) fn as_json(owners: &Managers) -> Option<String> {
 
 /// The owners that a client's object names.
 fn brought(object: &Value) -> Managers {
-    if managers::are_well_formed(object) { managers::read(object) } else { Managers::new() }
+    if managers::fault(object).is_none() { managers::read(object) } else { Managers::new() }
 }
 
 /// What a client says of owners, if that isn't what he read: he may have them forgotten by an empty one.

@@ -79,18 +79,40 @@ pub fn read(object: &Value) -> Managers {
     meta::items(object, "/metadata/managedFields").iter().filter_map(entry).collect()
 }
 
-/// Whether the `managedFields` that a client or a webhook has written can be read. If not, they are passed over as a whole.
-pub fn are_well_formed(object: &Value) -> bool {
+/// Why the `managedFields` that a client or a webhook has written can't be read. Then they are passed over as a whole.
+pub fn fault(object: &Value) -> Option<String> {
     fn has_steps(fields: &Value) -> bool {
         let is_step = |step: &str| step == "." || step.as_bytes().get(1) == Some(&b':');
         fields.as_object().is_some_and(|all| all.iter().all(|(step, below)| is_step(step) && has_steps(below)))
     }
-    meta::items(object, "/metadata/managedFields").iter().all(|entry| {
-        matches!(meta::text(entry, "/operation"), "Apply" | "Update")
-            && !meta::text(entry, "/apiVersion").is_empty()
-            && entry["fieldsType"] == "FieldsV1"
-            && entry.get("fieldsV1").is_none_or(has_steps)
+    meta::items(object, "/metadata/managedFields").iter().enumerate().find_map(|(index, entry)| {
+        Some(if !matches!(meta::text(entry, "/operation"), "Apply" | "Update") {
+            "operation must be `Apply` or `Update`".to_owned()
+        } else if meta::text(entry, "/apiVersion").is_empty() {
+            "apiVersion must not be empty".to_owned()
+        } else if meta::text(entry, "/fieldsType").is_empty() {
+            format!("missing fieldsType in managed fields entry {index}")
+        } else if entry["fieldsType"] != "FieldsV1" || !entry.get("fieldsV1").is_none_or(has_steps) {
+            format!("invalid fields in managed fields entry {index}")
+        } else {
+            return None;
+        })
     })
+}
+
+/// Puts back the `managedFields` that were `asked` for if judges have spoilt them; returns what the author is warned of then.
+/// Source: apiserver `pkg/endpoints/handlers/fieldmanager/admission.go`.
+pub fn restore(asked: &Value, judged: &mut Value) -> Option<String> {
+    let before = meta::at(asked, "/metadata/managedFields");
+    let why = fault(judged).filter(|_| before != meta::at(judged, "/metadata/managedFields"))?;
+    match before {
+        Some(before) => meta::set(judged, "managedFields", before.clone()),
+        None => meta::unset(judged, "managedFields"),
+    }
+    Some(format!(
+        ".metadata.managedFields was in an invalid state after admission; this could be caused by an outdated mutating admission \
+        controller; please fix your requests: {why}"
+    ))
 }
 
 /// Writes the managers into an object's metadata.
