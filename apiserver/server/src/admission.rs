@@ -110,9 +110,15 @@ impl<'a> Admission<'a> {
 
     /// Has what is sent to a subresource judged, though it isn't stored; returns what the judges made of it.
     pub(crate) async fn sent(&self, sent: Value) -> Result<Value, Status> {
+        self.check_sent(&sent).await?;
+        self.judged(sent).await
+    }
+
+    /// What the plugins have against that.
+    pub(crate) async fn check_sent(&self, sent: &Value) -> Result<(), Status> {
         let Target { resource, namespace, .. } = self.target;
         if self.operation == "CREATE" {
-            let name = self.target.name.as_deref().unwrap_or(meta::name(&sent));
+            let name = self.target.name.as_deref().unwrap_or(meta::name(sent));
             let seems_to_end = self.app.known.read().get("namespaces", "", namespace).is_some_and(meta::is_deleting);
             if seems_to_end {
                 // It may have been made anew a moment ago.
@@ -122,20 +128,31 @@ impl<'a> Admission<'a> {
                 node_restriction::part(node, resource, self.target.subresource(), name)?;
             }
         }
-        self.judged(sent).await
+        Ok(())
     }
 
     /// What webhooks and policies alone make of something that isn't stored.
-    pub(crate) async fn judged(&self, mut sent: Value) -> Result<Value, Status> {
+    pub(crate) async fn judged(&self, sent: Value) -> Result<Value, Status> {
+        let sent = self.mutate_sent(sent).await?;
+        self.validate_sent(&sent).await.map(|()| sent)
+    }
+
+    /// The first half of [`Self::judged`].
+    pub(crate) async fn mutate_sent(&self, mut sent: Value) -> Result<Value, Status> {
         if let Some(judges) = &self.judges {
             if sent.get("metadata").is_some() {
                 lifecycle::set_namespace(self.target.resource, &self.target.namespace, &mut sent)?;
             }
             let again = judges.mutate(&Value::Null, &mut sent).await?;
             judges.mutate_again(again, &Value::Null, &mut sent).await?;
-            judges.validate(&Value::Null, &sent).await?;
         }
         Ok(sent)
+    }
+
+    /// The second.
+    pub(crate) async fn validate_sent(&self, sent: &Value) -> Result<(), Status> {
+        let Some(judges) = &self.judges else { return Ok(()) };
+        judges.validate(&Value::Null, sent).await
     }
 
     /// Adds what the cluster gives an object; `old` is null if it is new. Returns what it was before, if judges changed it.

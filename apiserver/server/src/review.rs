@@ -164,7 +164,9 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     let mut request = body::object(call, target)?;
     token::default(&mut request);
     note_owner(call, target, &mut request)?;
-    let mut request = Admission::of(app, call, target, "CREATE").sent(request).await?;
+    let admission = Admission::of(app, call, target, "CREATE");
+    admission.check_sent(&request).await?;
+    let mut request = admission.mutate_sent(request).await?;
     lifecycle::set_namespace(target.resource, &target.namespace, &mut request)?;
     if !["", target.name()].contains(&meta::name(&request)) {
         let why =
@@ -177,12 +179,6 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
         ));
     }
     let mut wanted = Wanted::of(&request, &issuer.audiences)?;
-    // The controllers fill Secrets this way. Such a token has no end, and holds only as long as its Secret has it.
-    let is_for_secret = wanted.bound.as_ref().is_some_and(|bound| bound.resource == "secrets")
-        && call.user.name == "system:kube-controller-manager";
-    if !is_for_secret {
-        call.warn(wanted.shorten(issuer.seconds_max()));
-    }
     // A pod's start waits for this: what can be read together is.
     let account = find(app, "serviceaccounts", &target.namespace, target.name());
     let (account, bound) = tokio::join!(account, find_bound(app, &target.namespace, &wanted));
@@ -197,18 +193,22 @@ pub(crate) async fn make_token(app: &Arc<App>, call: &Call, target: &Target) -> 
     if let Some(node) = restricted(app, &call.user) {
         entitled::token(app, (&call.user, node), target, &request, object.as_ref()).await?;
     }
-    let now = unix_now();
-    let id = fresh_uid();
+    meta::set(&mut request, "name", target.name());
+    meta::set(&mut request, "creationTimestamp", moment().now);
+    meta::set(&mut request, "uid", meta::uid(&account));
+    request["spec"]["audiences"] = json!(wanted.audiences);
+    admission.validate_sent(&request).await?;
+    // The controllers fill Secrets this way. Such a token has no end, and holds only as long as its Secret has it.
+    let is_for_secret = wanted.bound.as_ref().is_some_and(|bound| bound.resource == "secrets")
+        && call.user.name == "system:kube-controller-manager";
+    if !is_for_secret {
+        call.warn(wanted.shorten(issuer.seconds_max()));
+    }
+    let (now, id) = (unix_now(), fresh_uid());
     let mut claims = token::claims(&account, &wanted, object.as_ref(), runs_on.as_ref(), issuer.making(now, &id))?;
     if let Some(secret) = object.as_ref().filter(|_| is_for_secret) {
         claims = legacy_token::claims(&account, meta::name(secret), &id);
     }
-    let owners = meta::take(&mut request, "/metadata/managedFields");
-    request["metadata"] =
-        json!({"name": target.name(), "namespace": target.namespace, "creationTimestamp": moment().now});
-    owners.into_iter().for_each(|owners| meta::set(&mut request, "managedFields", owners));
-    meta::set(&mut request, "uid", meta::uid(&account));
-    request["spec"]["audiences"] = json!(wanted.audiences);
     request["spec"]["expirationSeconds"] = wanted.seconds.into();
     // Requests that are made with it have the same among their user's extras (KEP-4193).
     let issued = ("authentication.kubernetes.io/issued-credential-id".to_owned(), format!("JTI={id}"));
