@@ -4,27 +4,27 @@
 
 mod groups;
 mod known;
+mod pods;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::resources::{self, Resource};
 use api::status::Status;
 use apiserver_core::admission::pod_security::PodSecurity;
 use apiserver_core::admission::{
     Plugin, check_admin_access, check_growth, configuration, default_class, limit_ranger, node_restriction, priority,
-    protect, resize, runtime_class, service_account, taint, tolerate, topology,
+    protect, taint,
 };
 use apiserver_core::authorization::node;
 use apiserver_core::lifecycle;
-use apiserver_core::options::{ListOptions, Query};
 use apiserver_core::ownership::managers;
 use apiserver_core::user::User;
 use apiserver_core::{kinds, meta, storage_form, stored};
 use serde_json::Value;
 
 pub(crate) use self::known::Known;
+pub(crate) use self::pods::label;
 use crate::app::App;
 use crate::config::{ConfigError, read_yaml};
 use crate::http::Call;
@@ -35,10 +35,6 @@ use crate::router::Target;
 use crate::storage::{Seen, Stored};
 use crate::webhooks::Credentials;
 use crate::{access, definitions, entitled, large, read};
-
-/// A namespace's default account is made by a controller: so often it is looked for, and with these pauses.
-const ACCOUNT_TRIES: u32 = 20;
-const ACCOUNT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What plugins were told for the whole cluster.
 #[derive(Default)]
@@ -237,19 +233,19 @@ impl<'a> Admission<'a> {
             && app.admits(Plugin::PodSecurity)
             && app.plugins.pod_security.check_labels(old, new, &mut call.remarks.lock())?
         {
-            call.warn(Box::pin(survey(app, new)).await?);
+            call.warn(Box::pin(pods::survey(app, new)).await?);
         }
         if (target.resource.group, target.resource.name) == ("", "pods")
             && (old.is_null() || target.subresource() == "ephemeralcontainers")
             && app.admits(Plugin::ServiceAccount)
         {
-            Box::pin(check_secrets(app, &target.namespace, new)).await?;
+            Box::pin(pods::check_secrets(app, &target.namespace, new)).await?;
         }
         if (target.resource.group, target.resource.name) == ("", "pods")
             && old.is_null()
             && (self.has_judges() || meta::at(new, "/spec/overhead").is_some())
         {
-            Box::pin(check_completed(app, new)).await?;
+            Box::pin(pods::check_completed(app, new)).await?;
         }
         let allocates = target.resource.name == "resourceclaims" && old["status"]["allocation"].is_null();
         if allocates || !matches!(target.subresource(), "status" | "scale") {
@@ -260,7 +256,7 @@ impl<'a> Admission<'a> {
             self.check(young.as_ref(), old, new)?;
         }
         if target.subresource() == "resize" && old["spec"] != new["spec"] {
-            Box::pin(check_resize(app, old, new)).await?;
+            Box::pin(pods::check_resize(app, old, new)).await?;
         }
         groups::check(app, target, old, new).await?;
         match &self.judges {
@@ -332,48 +328,11 @@ async fn vouch(app: &App, node: &str, target: &Target, new: &Value) -> Result<()
     }
 }
 
-/// In their second round judges may have undone what plugins gave a pod; and only now is it sure that no class fixes its overhead.
-async fn check_completed(app: &App, pod: &Value) -> Result<(), Status> {
-    let lacks_account = meta::text(pod, "/spec/serviceAccountName").is_empty() && !service_account::is_mirror(pod);
-    if lacks_account && app.admits(Plugin::ServiceAccount) {
-        let why = format!("no service account specified for pod {}/{}", meta::namespace(pod), meta::name(pod));
-        return Err(Status::forbidden("", "pods", meta::name(pod), &why));
-    }
-    if app.admits(Plugin::RuntimeClass) {
-        let name = meta::text(pod, "/spec/runtimeClassName");
-        runtime_class::check(pod, find(app, "node.k8s.io", "runtimeclasses", "", name).await?.as_ref())?;
-    }
-    Ok(())
-}
-
-async fn check_resize(app: &App, old: &Value, new: &Value) -> Result<(), Status> {
-    let name = meta::text(new, "/spec/nodeName");
-    if name.is_empty() {
-        return Ok(());
-    }
-    let node = fetch(app, "", "nodes", "", name).await?;
-    if app.admits(Plugin::NodeDeclaredFeatureValidator) {
-        resize::check_features(old, new, node.as_ref())?;
-    }
-    if app.admits(Plugin::PodResizeValidator) {
-        resize::check_room(old, new, node.as_ref())?;
-    }
-    Ok(())
-}
-
-/// What is to be told of the pods that a namespace would no longer take. Kubernetes looks at as many.
-async fn survey(app: &App, namespace: &Value) -> Result<Vec<String>, Status> {
-    let (pods, options) = (crate::binding::pods()?, ListOptions::parse(&Query::parse("limit=3000"), false)?);
-    let survey = app.plugins.pod_security.survey(namespace);
-    let offence = |pod| survey.offence(&read::decode(pods, &pod).ok()?);
-    Ok(survey.warnings(read::pick(app, &Target::of(pods, meta::name(namespace), ""), &options, offence).await?))
-}
-
 /// What the plugins give a new object. A second time they add only what is missing.
 async fn complete(app: &App, user: &User, target: &Target, object: &mut Value) -> Result<(), Status> {
     let (resource, known) = (target.resource, || app.known.read());
     match (resource.group, resource.name) {
-        ("", "pods") => complete_pod(app, &target.namespace, object).await?,
+        ("", "pods") => pods::complete(app, &target.namespace, object).await?,
         (kinds::CERTIFICATES, "certificatesigningrequests") => kinds::certificate::note_author(object, user),
         ("", "nodes") if app.admits(Plugin::TaintNodesByCondition) => taint(object),
         ("", "persistentvolumeclaims" | "persistentvolumes") => {
@@ -399,66 +358,6 @@ async fn complete(app: &App, user: &User, target: &Target, object: &mut Value) -
 /// Apart from the lock, which all writes need: a tenant's ranges and pods may be of any size.
 fn limit_ranges(app: &App, namespace: &str) -> Vec<Arc<Value>> {
     app.known.read().all_shared("limitranges", namespace).cloned().collect()
-}
-
-async fn complete_pod(app: &App, namespace: &str, pod: &mut Value) -> Result<(), Status> {
-    if app.admits(Plugin::LimitRanger) {
-        limit_ranger::fill(pod, limit_ranges(app, namespace).iter().map(Arc::as_ref));
-    }
-    if app.admits(Plugin::ServiceAccount) && service_account::is_mirror(pod) {
-        service_account::check(pod, &Value::Null)?;
-    } else if app.admits(Plugin::ServiceAccount) {
-        let account = account(app, namespace, pod).await?;
-        service_account::admit(pod, &account, rand::random());
-    }
-    if app.admits(Plugin::Priority) {
-        priority::admit(pod, app.known.read().all("priorityclasses", ""))?;
-    }
-    if app.admits(Plugin::DefaultTolerationSeconds) {
-        tolerate(pod);
-    }
-    if app.admits(Plugin::RuntimeClass) {
-        let name = meta::text(pod, "/spec/runtimeClassName");
-        let class = find(app, "node.k8s.io", "runtimeclasses", "", name).await?;
-        runtime_class::admit(pod, class.as_ref())?;
-    }
-    let node = meta::text(pod, "/spec/nodeName").to_owned();
-    label(app, pod, &node);
-    Ok(())
-}
-
-/// Gives a pod, or its binding, the labels that say where its node is. Nobody knows that of a node that isn't there.
-pub(crate) fn label(app: &App, object: &mut Value, node: &str) {
-    if !node.is_empty()
-        && app.admits(Plugin::PodTopologyLabels)
-        && let Some(labels) = app.known.read().get("nodes", "", node)
-    {
-        topology::label(object, labels);
-    }
-}
-
-async fn account(app: &App, namespace: &str, pod: &Value) -> Result<Value, Status> {
-    let name = service_account::account_of(pod);
-    let tries = if name == "default" { ACCOUNT_TRIES } else { 1 };
-    for turn in 0..tries {
-        if turn > 0 {
-            tokio::time::sleep(ACCOUNT_PAUSE).await;
-        }
-        if let Some(account) = find(app, "", "serviceaccounts", namespace, name).await? {
-            return Ok(account);
-        }
-    }
-    Err(service_account::without_account(pod, namespace))
-}
-
-/// Holds the Secrets that a pod names against its account. One that is gone allows nothing.
-async fn check_secrets(app: &App, namespace: &str, pod: &Value) -> Result<(), Status> {
-    let known = app.known.read().get_shared("serviceaccounts", namespace, service_account::account_of(pod)).cloned();
-    if let Some(known) = known {
-        return service_account::check(pod, &known);
-    }
-    let account = if service_account::is_mirror(pod) { Value::Null } else { account(app, namespace, pod).await? };
-    service_account::check(pod, &account)
 }
 
 /// An object by its name. The copy of what admission follows may be a moment behind: what isn't in it is looked for in the store.
