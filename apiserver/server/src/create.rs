@@ -98,6 +98,7 @@ async fn make(
     );
     let admission = Admission::of(app, call, target, "CREATE");
     admission.mutate_new(&mut object, &mut owned).await?;
+    call.warn(kinds::warnings::of_unprepared(resource, &object));
     // A Service is judged with the addresses and ports that it is to have.
     let later = claims::may_claim(resource).then_some(&admission);
     if inherits_labels {

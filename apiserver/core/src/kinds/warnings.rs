@@ -43,6 +43,12 @@ const OUTDATED_VOLUMES: [(&str, &str); 9] = [
     ("rbd", "deprecated in v1.28, non-functional in v1.31+"),
 ];
 
+/// What is told of a new object before it is prepared, which makes fields of a pod's annotations.
+pub fn of_unprepared(resource: &Resource, new: &Value) -> Vec<String> {
+    let is_pod = (resource.group, resource.name) == ("", "pods");
+    if is_pod && new["spec"]["os"]["name"] != "windows" { template::app_armor(new).collect() } else { Vec::new() }
+}
+
 /// What the author of a valid object is warned of; `old` is null if it is new.
 pub fn of(resource: &Resource, old: &Value, new: &Value) -> Vec<String> {
     let mut out = Vec::new();

@@ -84,7 +84,10 @@ pub(super) fn profiles(pod: &Value, place: &Place<'_>, causes: &mut Causes) {
     for (one, place) in containers(spec, place).filter(|(one, _)| names.insert(text(one, "/name"))) {
         compare("seccomp", &[SECCOMP, text(one, "/name")].concat(), one, &place);
         let owner = if at(one, "/securityContext/appArmorProfile").is_some() { one } else { spec };
-        compare("appArmor", &[APP_ARMOR, text(one, "/name")].concat(), owner, &place);
+        // There the field is refused whatever it says.
+        if spec["os"]["name"] != "windows" {
+            compare("appArmor", &[APP_ARMOR, text(one, "/name")].concat(), owner, &place);
+        }
     }
 }
 

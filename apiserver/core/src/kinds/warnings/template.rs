@@ -81,24 +81,29 @@ fn annotations(pod: &Value, is_pod: bool) -> Vec<String> {
     };
     let mut out: Vec<_> = IDLE.iter().filter_map(|(key, since, field)| idle(key, since, field)).collect();
     out.extend(seccomp(SECCOMP_OF_POD, &pod["spec"]));
-    for one in items(pod, "/spec/initContainers").iter().chain(items(pod, "/spec/containers")) {
-        let [of_seccomp, key] = [SECCOMP, APP_ARMOR].map(|start| [start, text(one, "/name")].concat());
-        out.extend(seccomp(&of_seccomp, one));
-        let Some(named) = all[&key].as_str().map(profile) else { continue };
-        let is_news = named.is_none_or(|named| named != pod["spec"]["securityContext"]["appArmorProfile"]);
-        // A pod's container has the field by now in any case.
-        let lacks_field = if is_pod {
-            text(pod, "/spec/os/name") != "windows"
-        } else {
-            at(one, "/securityContext/appArmorProfile").is_none()
-        };
-        if is_news && lacks_field {
-            out.push(format!(
-                r#"metadata.annotations[{key}]: deprecated since v1.30; use the "appArmorProfile" field instead"#
-            ));
-        }
+    out.extend(containers(pod).filter_map(|one| seccomp(&[SECCOMP, text(one, "/name")].concat(), one)));
+    // A pod's containers have their fields by now.
+    if !is_pod {
+        out.extend(app_armor(pod));
     }
     out
+}
+
+fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    items(pod, "/spec/initContainers").iter().chain(items(pod, "/spec/containers"))
+}
+
+/// Of the annotations that say what no field does.
+pub(super) fn app_armor(pod: &Value) -> impl Iterator<Item = String> {
+    const FIELD: &str = "/securityContext/appArmorProfile";
+    let all = at(pod, "/metadata/annotations");
+    containers(pod).filter_map(move |one| {
+        let (all, key) = (all?, [APP_ARMOR, text(one, "/name")].concat());
+        let is_news = profile(all[&key].as_str()?).is_none_or(|named| Some(&named) != at(&pod["spec"], FIELD));
+        (is_news && at(one, FIELD).is_none()).then(|| {
+            format!(r#"metadata.annotations[{key}]: deprecated since v1.30; use the "appArmorProfile" field instead"#)
+        })
+    })
 }
 
 fn resources(place: &str, owner: &Value, out: &mut Vec<String>) {
