@@ -13,6 +13,8 @@ use crate::meta;
 /// Where a pod has its overhead, and a class.
 const OWN: &str = "/spec/overhead";
 const FIXED: &str = "/overhead/podFixed";
+/// Tolerations that are each held against all others. A pod with more keeps its needless ones.
+const COMPARED_MAX: usize = 128;
 
 fn amounts<'a>(of: &'a Value, path: &str) -> Option<&'a Value> {
     meta::at(of, path).filter(|amounts| amounts.as_object().is_some_and(|amounts| !amounts.is_empty()))
@@ -45,15 +47,28 @@ pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
         }
         pod["spec"]["nodeSelector"][key] = value.into();
     }
-    for wanted in meta::items(class, "/scheduling/tolerations") {
-        if !meta::items(pod, "/spec/tolerations").iter().any(|own| covers(own, wanted)) {
-            if let Some(Value::Array(all)) = pod["spec"].get_mut("tolerations") {
-                all.retain(|own| !covers(wanted, own));
-            }
-            append(&mut pod["spec"], "tolerations", vec![wanted.clone()]);
-        }
+    let is_new = |wanted: &&Value| !meta::items(pod, "/spec/tolerations").iter().any(|own| covers(own, wanted));
+    let wanted = meta::items(class, "/scheduling/tolerations").iter().filter(is_new).cloned().collect();
+    append(&mut pod["spec"], "tolerations", wanted);
+    if let Some(Value::Array(all)) = pod["spec"].get_mut("tolerations")
+        && class.get("scheduling").is_some()
+        && all.len() <= COMPARED_MAX
+    {
+        *all = needed(all);
     }
     Ok(())
+}
+
+/// The tolerations that no other covers, and the first of those that are the same. Source: `pkg/util/tolerations` MergeTolerations.
+fn needed(all: &[Value]) -> Vec<Value> {
+    let mut kept: Vec<Value> = Vec::new();
+    for (index, one) in all.iter().enumerate() {
+        let later = all.iter().skip(index).filter(|other| *other != one);
+        if !kept.iter().chain(later).any(|other| covers(other, one)) {
+            kept.push(one.clone());
+        }
+    }
+    kept
 }
 
 /// Holds a new pod against its class.
