@@ -60,7 +60,7 @@ impl<'a> Clause<'a> {
     }
 }
 
-/// Splits an Accept header into its clauses, best quality first (stable).
+/// Splits an Accept header into its clauses, best quality first, and of equal ones those with fewer wildcards (stable).
 pub(crate) fn clauses(accept: &str) -> Vec<Clause<'_>> {
     let mut clauses: Vec<Clause<'_>> = accept
         .split(',')
@@ -76,7 +76,7 @@ pub(crate) fn clauses(accept: &str) -> Vec<Clause<'_>> {
         (q.clamp(0.0, 1.0) * 1000.0) as i32
     };
     clauses.retain(|c| quality(c) > 0);
-    clauses.sort_by_key(|c| -quality(c));
+    clauses.sort_by_key(|c| (-quality(c), c.media.matches('*').count()));
     clauses
 }
 

@@ -21,8 +21,12 @@ pub fn scale_of(resource: &Resource, object: &Value) -> Value {
         Some(scale) => (scale.spec, scale.status, meta::text(object, scale.selector).to_owned()),
         None => ("/spec/replicas", "/status/replicas", selector_text(resource, object)),
     };
-    json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata,
-        "spec": {"replicas": replicas(spec)}, "status": {"replicas": replicas(status), "selector": selector}})
+    let mut scale = json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata,
+        "spec": {"replicas": replicas(spec)}, "status": {"replicas": replicas(status)}});
+    if !selector.is_empty() {
+        scale["status"]["selector"] = selector.into();
+    }
+    scale
 }
 
 /// Where a custom resource has its replicas.

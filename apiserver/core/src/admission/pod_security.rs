@@ -6,7 +6,7 @@
 
 mod standards;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use api::names;
@@ -241,7 +241,7 @@ impl Survey<'_> {
             1 => format!("{first} (and 1 other pod): {reasons}"),
             others => format!("{first} (and {others} other pods): {reasons}"),
         });
-        (!alike.is_empty()).then_some(heading).into_iter().chain(lines).collect()
+        (!alike.is_empty()).then_some(heading).into_iter().chain(BTreeSet::from_iter(lines)).collect()
     }
 }
 
@@ -320,6 +320,14 @@ mod tests {
         let (namespace, mut remarks) = (json!({"metadata": {"labels": labels}}), Remarks::default());
         let admitted = PodSecurity::default().admit("ann", pods, (&Value::Null, &pod), &namespace, &mut remarks);
         admitted.err().map_or_else(String::new, |status| status.to_string())
+    }
+
+    #[test]
+    fn pods_that_a_namespace_would_no_longer_take_are_told_by_their_names() {
+        let (plugin, namespace) = (PodSecurity::default(), Value::Null);
+        let offences = [("a", "privileged"), ("b", "hostPort"), ("c", "privileged")];
+        let told = plugin.survey(&namespace).warnings(offences.map(|(pod, why)| (pod.into(), why.into())).into());
+        assert_eq!(told[1..], ["a (and 1 other pod): privileged", "b: hostPort"]);
     }
 
     #[test]
