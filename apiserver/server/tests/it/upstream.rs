@@ -1,5 +1,6 @@
 //! The same answers as kube-apiserver's, thousands of times: to [`variations`], [`grafts`] and [`histories`] of every kind, to all [`methods`], to
-//! [`expressions`] and their [`costs`], of its [`roles`] and its [`openapi`] documents, and in [`talk`]s, some of them under other [`settings`].
+//! [`expressions`] and their [`costs`], of its [`roles`] and its [`openapi`] documents, and in [`talk`]s, some of them [`drawn`] by lot
+//! and some under other [`settings`].
 //!
 //! All that kube-apiserver 1.34 said, with the features that are on in 1.36, is in `tests/upstream/answers`. What a program
 //! acts on must be the same: codes, reasons, the fields that are blamed, objects, warnings. Where it isn't,
@@ -10,6 +11,8 @@
 
 mod answer;
 mod costs;
+mod dice;
+mod drawn;
 mod expressions;
 mod gnostic;
 mod grafts;
@@ -62,6 +65,27 @@ fn objects_that_many_write_in_many_ways_become_the_same() {
     // 1.36 has more versions.
     ours.retain(|case, _| theirs.contains_key(case));
     hold("histories", &theirs, &ours, 0);
+}
+
+#[test]
+fn roles_that_are_drawn_allow_the_same() {
+    converse_by_lot("drawn-rights", drawn::rights());
+}
+
+#[test]
+fn pods_that_are_drawn_meet_the_same_standards() {
+    converse_by_lot("drawn-standards", drawn::standards());
+}
+
+#[test]
+fn deletions_that_are_drawn_leave_the_same() {
+    converse_by_lot("drawn-deletions", drawn::deletions());
+}
+
+#[test]
+fn selectors_that_are_drawn_select_the_same() {
+    let script = drawn::selectors();
+    compare("drawn-selectors", &[], 0, async |server| talk::answers(server, &script).await);
 }
 
 #[test]
@@ -282,6 +306,11 @@ fn what_random_objects_met_is_answered_alike() {
 }
 
 #[test]
+fn what_drawn_requests_met_is_answered_alike() {
+    converse("lots", 0);
+}
+
+#[test]
 fn what_is_void_is_kept_alike() {
     converse("voids", 1);
 }
@@ -348,6 +377,15 @@ fn script(name: &str) -> String {
 fn converse(name: &str, reworded_max: usize) {
     let script = script(name);
     compare(name, &[], reworded_max, async |server| talk::answers(server, &script).await);
+}
+
+/// Without the words: where several things are at fault, kube-apiserver names them in an order of its own.
+fn converse_by_lot(name: &str, script: String) {
+    compare(name, &[], 0, async |server| {
+        let mut answers = talk::answers(server, &script).await;
+        answers.values_mut().for_each(|facts| facts.retain(|fact| !fact.starts_with(WORDS)));
+        answers
+    });
 }
 
 fn compare(name: &str, plugins_off: &[&str], reworded_max: usize, ask: impl AsyncFn(&Server) -> Answers) {

@@ -12,6 +12,7 @@ use api::schema::{Element, Shape, TypeId, kind_type};
 use serde_json::Value;
 
 use super::answer::WORDS;
+use super::dice::Dice;
 use super::variations::{self, Subject};
 use super::{Answers, Server};
 
@@ -114,23 +115,4 @@ fn parts_of(subject: &Subject) -> Vec<(String, TypeId, &Value)> {
         next += 1;
     }
     all
-}
-
-/// Not the library's: that may roll otherwise in its next version. Source: Knuth's MMIX, TAOCP §3.3.4.
-pub(super) struct Dice(u64);
-
-impl Dice {
-    pub(super) fn of(name: &str) -> Self {
-        let seed = std::env::var("KEELSON_SEED").unwrap_or_default();
-        Self(crc32fast::hash((seed + name).as_bytes()).into())
-    }
-
-    pub(super) fn roll(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % sides.max(1)
-    }
-
-    fn pick<'a, T>(&mut self, among: &'a [T]) -> Option<&'a T> {
-        among.get(self.roll(among.len()))
-    }
 }

@@ -15,7 +15,8 @@ use http::request::Builder;
 use serde_json::{Map, Value, json};
 
 use super::answer::{Answer, Facts, WORDS, news};
-use super::grafts::{self, Dice, Graft, Stock};
+use super::dice::Dice;
+use super::grafts::{self, Graft, Stock};
 use super::variations::{self, Subject, TOGETHER};
 use super::{Answers, Server};
 
