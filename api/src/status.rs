@@ -91,6 +91,15 @@ impl fmt::Display for Status {
 
 impl std::error::Error for Status {}
 
+/// Faults in one text: one as it is, several in brackets. Source: apimachinery `pkg/util/errors`.
+#[must_use]
+pub fn aggregate(faults: &[String]) -> String {
+    match faults {
+        [one] => one.clone(),
+        all => format!("[{}]", all.join(", ")),
+    }
+}
+
 /// `deployments.apps`, or `pods` in the core group.
 fn qualified(group: &str, resource: &str) -> String {
     if group.is_empty() { resource.to_owned() } else { format!("{resource}.{group}") }
@@ -184,10 +193,7 @@ impl Status {
     pub fn invalid(group: &str, kind: &str, name: &str, causes: Vec<Cause>) -> Self {
         let mut seen = HashSet::new();
         let texts: Vec<String> = causes.iter().map(Cause::to_string).filter(|text| seen.insert(text.clone())).collect();
-        let list = match texts.as_slice() {
-            [one] => one.clone(),
-            many => format!("[{}]", many.join(", ")),
-        };
+        let list = aggregate(&texts);
         let message = format!("{} {name:?} is invalid: {list}", qualified(group, kind));
         let mut status = Self::new(422, "Invalid", message).about(group, kind, name);
         status.0.details.insert("causes".to_owned(), causes.iter().map(Cause::to_json).collect());

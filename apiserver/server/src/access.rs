@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::resources::{self, Resource};
-use api::status::Status;
+use api::status::{Status, aggregate};
 use apiserver_core::authorization::impersonation::Mode;
 use apiserver_core::authorization::node::{self, Relations};
 use apiserver_core::authorization::rbac::{Policy, Rights, Rule};
@@ -91,10 +91,10 @@ impl Access {
             }
         }
         let policy = self.policy.read();
-        policy.allows(user, wanted).ok_or_else(|| match aggregate(&policy.missing_roles(user, wanted.namespace)) {
-            None => why_not,
-            Some(missing) if why_not.is_empty() => format!("RBAC: {missing}"),
-            Some(missing) => format!("{why_not}\nRBAC: {missing}"),
+        policy.allows(user, wanted).ok_or_else(|| match &policy.missing_roles(user, wanted.namespace)[..] {
+            [] => why_not,
+            missing if why_not.is_empty() => format!("RBAC: {}", aggregate(missing)),
+            missing => format!("{why_not}\nRBAC: {}", aggregate(missing)),
         })
     }
 
@@ -117,15 +117,6 @@ impl Access {
     /// As [`Policy::missing_roles`].
     pub(crate) fn missing_roles(&self, user: &User, namespace: &str) -> Vec<String> {
         self.policy.read().missing_roles(user, namespace)
-    }
-}
-
-/// Faults in one text, if there are any. Source: apimachinery `pkg/util/errors`.
-pub(crate) fn aggregate(faults: &[String]) -> Option<String> {
-    match faults {
-        [] => None,
-        [one] => Some(one.clone()),
-        all => Some(format!("[{}]", all.join(", "))),
     }
 }
 

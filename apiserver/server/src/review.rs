@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use api::resources::Resource;
-use api::status::{Cause, Status};
+use api::status::{Cause, Status, aggregate};
 use apiserver_core::authorization::rbac::Rule;
 use apiserver_core::authorization::{Denial, node};
 use apiserver_core::ownership::schema::Schema;
@@ -124,8 +124,8 @@ async fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Sta
     let mut status = json!({"incomplete": !silent.is_empty()});
     (status["resourceRules"], status["nonResourceRules"]) = (shown(resources), shown(paths));
     silent.extend(access.missing_roles(user, namespace));
-    if let Some(faults) = access::aggregate(&silent) {
-        status["evaluationError"] = faults.into();
+    if !silent.is_empty() {
+        status["evaluationError"] = aggregate(&silent).into();
     }
     Ok(status)
 }

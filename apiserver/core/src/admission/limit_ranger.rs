@@ -4,7 +4,7 @@
 
 use api::quantity::Quantity;
 use api::resources::Resource;
-use api::status::Status;
+use api::status::{Status, aggregate};
 use api::usage::{Amounts, amounts, of_pod};
 use serde_json::{Value, json};
 
@@ -88,14 +88,10 @@ pub fn check<'a>(resource: &Resource, object: &Value, ranges: impl Iterator<Item
             _ => {}
         }
     }
-    match faults.as_slice() {
-        [] => Ok(()),
-        [one] => Err(Status::forbidden(resource.group, resource.name, meta::name(object), one)),
-        many => {
-            let all = format!("[{}]", many.join(", "));
-            Err(Status::forbidden(resource.group, resource.name, meta::name(object), &all))
-        }
+    if faults.is_empty() {
+        return Ok(());
     }
+    Err(Status::forbidden(resource.group, resource.name, meta::name(object), &aggregate(&faults)))
 }
 
 fn within(item: &Value, kind: &str, requests: &Amounts, limits: &Amounts, faults: &mut Vec<String>) {
