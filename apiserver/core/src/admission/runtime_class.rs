@@ -111,6 +111,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn tolerations_are_held_against_each_other_only_while_they_are_few() {
+        let left_of = |count| {
+            let mut pod = json!({"spec": {"tolerations": vec![json!({"operator": "Exists"}); count]}});
+            admit(&mut pod, Some(&json!({"scheduling": {}}))).expect("admitted");
+            meta::items(&pod, "/spec/tolerations").len()
+        };
+        assert_eq!([128, 129].map(left_of), [1, 129]);
+    }
+
+    #[test]
     fn a_pod_gets_what_its_runtime_needs() {
         let toleration = json!({"key": "sandbox", "operator": "Exists"});
         let class = json!({"metadata": {"name": "vm"}, "overhead": {"podFixed": {"memory": "100Mi"}},

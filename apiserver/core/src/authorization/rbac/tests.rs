@@ -134,3 +134,15 @@ fn a_group_counts_once_however_often_it_is_named() {
     let eve = User { groups: vec!["dev".to_owned(); 100], ..User::default() };
     assert_eq!(policy().rights(&eve, "a").rules().count(), 3);
 }
+
+#[test]
+fn what_is_told_of_missing_roles_grows_neither_with_their_number_nor_with_their_names() {
+    let mut policy = Policy::default();
+    for number in 0..100 {
+        let lost = binding("Role", &format!("{number}{}", "é".repeat(10_000)), json!({"kind": "User", "name": "bob"}));
+        policy.set("rolebindings", "a", &number.to_string(), Some(&lost));
+    }
+    let told = policy.missing_roles(&User::authenticated("bob", []), "a");
+    assert_eq!(told.len(), 16);
+    assert!(told.iter().all(|one| one.len() < 1000), "a name is told whole");
+}
