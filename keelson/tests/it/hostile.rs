@@ -181,15 +181,16 @@ fn applies_of_the_largest_trees_take_no_more_than_their_user_may_hold() {
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}});
     cluster.feed(&["create", "-f", "-"], &definition.to_string());
     cluster.until(&["api-resources", "--api-group=sea.example"], |all| all.contains("boats"));
-    let (before, cargo) = (peak_mib(&cluster), vec![json!({"a": {"a": {"a": {"a": {"a": 1}}}}}); 13_000]);
+    // As text. While trees of it were made, the connections that are open already would wait too long for their handshakes.
+    let (before, cargo) = (peak_mib(&cluster), vec![r#"{"a":{"a":{"a":{"a":{"a":1}}}}}"#; 13_000].join(","));
     let codes = runtime.block_on(async {
         let mallory = cluster.client(Some("mallory")).await;
         let apply = async |number| {
-            let boat = json!({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"name": "a"},
-                "number": number, "cargo": cargo});
+            let head = r#""apiVersion":"sea.example/v1","kind":"Boat","metadata":{"name":"a"}"#;
+            let boat = format!(r#"{{{head},"number":{number},"cargo":[{cargo}]}}"#);
             let request = Request::patch("/apis/sea.example/v1/boats/a?fieldManager=m")
                 .header("content-type", "application/apply-patch+yaml");
-            let answer = mallory.send(request.body(boat.to_string().into_bytes().into()).expect("a request")).await;
+            let answer = mallory.send(request.body(boat.into_bytes().into()).expect("a request")).await;
             answer.expect("an answer").status()
         };
         futures::future::join_all((0..24).map(apply)).await
