@@ -11,7 +11,6 @@
 //!   C2  Every scalar has its schema's type.
 //! Source: `sigs.k8s.io/json` (strict errors), apimachinery `serializer/json`.
 
-mod scan;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tree;
@@ -109,7 +108,8 @@ pub fn yaml(bytes: &[u8], ty: Option<TypeId>, validation: Validation) -> Result<
     // JSON is YAML, and is read much faster as what it is.
     let may_be_json = bytes.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{');
     let as_json = may_be_json.then(|| tree::parse(bytes, &Room::of_request()).ok()).flatten();
-    let read = as_json.map_or_else(|| tree::parse_yaml(bytes), Ok);
+    // Duplicates are told by their lines.
+    let read = as_json.filter(|(_, duplicates)| duplicates.is_empty()).map_or_else(|| crate::yaml::parse(bytes), Ok);
     let (mut object, duplicates) =
         read.map_err(|e| DecodeError::Syntax(format!("error converting YAML to JSON: yaml: {e}")))?;
     whole_numbers(&mut object);
@@ -147,7 +147,7 @@ fn finish(
 }
 
 /// Unknown and duplicate fields that are told: each is a header, and proxies have small buffers for these. Source: `sigs.k8s.io/json`.
-const FINDINGS_MAX: usize = 100;
+pub(crate) const FINDINGS_MAX: usize = 100;
 /// Of so many findings nobody asks in which order they come, and looking for each would take long.
 const SORTED_MAX: usize = 16;
 

@@ -1,23 +1,17 @@
-//! YAML 1.1, as Kubernetes speaks it, by a library that knows 1.2. Reading is part of [`crate::decode`].
+//! YAML 1.1, as Kubernetes speaks it. Documents are read by [`crate::decode::yaml`], and written here, by a library that knows 1.2.
 //!
 //! Source: yaml.org/type/bool.html, int.html, float.html, timestamp.html, merge.html and value.html.
+
+mod events;
+mod read;
+mod scalar;
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 
 use serde_json::Value;
 
-/// What a word without quotes means in 1.1, if it is a text in 1.2: `yes`, `off`, `0644`, `1_000`.
-pub(crate) fn older_meaning(word: &str) -> Option<Value> {
-    match word {
-        "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => Some(true.into()),
-        "n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF" => Some(false.into()),
-        _ => {
-            let first = word.trim_start_matches(['-', '+']).chars().next().filter(char::is_ascii_digit)?;
-            i64::from_str_radix(&word.replace('_', ""), if first == '0' { 8 } else { 10 }).ok().map(Value::from)
-        }
-    }
-}
+pub(crate) use read::parse;
 
 /// Whether some reader of 1.1 may take a text without quotes for something else: `22:22` is 1342 to Python, `0X1F` 31 to Go, and a date
 /// is a date to both. It errs towards quotes, but leaves addresses, versions and uids alone.
@@ -25,7 +19,7 @@ fn is_ambiguous(text: &str) -> bool {
     let has_only = |text: &str, signs: &str| text.chars().all(|it| it.is_ascii_digit() || signs.contains(it));
     let unsigned = text.trim_start_matches(['-', '+']);
     if !unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
-        return matches!(text, "=" | "<<") || older_meaning(text).is_some();
+        return matches!(text, "=" | "<<") || scalar::meaning(text).is_some();
     }
     let is_time = text.find('-') == Some("2006".len()) && has_only(text, "-:.+ TtZz");
     let is_decimal = unsigned != "." && unsigned.matches('.').count() <= 1 && has_only(unsigned, "_:.eE+-");
@@ -126,7 +120,7 @@ mod tests {
 
     #[test]
     fn texts_that_are_written_stay_texts() {
-        let tree = json!({"a": ["no", "1_000", "7", 7, "say\nno"], "on": "maybe"});
+        let tree = json!({"a": ["no", "1_000", "7", 7, "say\nno"], "on": "maybe", "<<": {"a": "~"}});
         assert_eq!(read(&written(&tree)), tree);
         assert!(written(&tree).ends_with("'on': maybe\n"));
     }

@@ -1,6 +1,6 @@
-//! JSON or YAML to a tree, noting keys that stand twice in an object.
+//! JSON to a tree, noting keys that stand twice in an object.
 //!
-//! The last of two equal keys wins, as in Go. Both parsers bound the depth at 128.
+//! The last of two equal keys wins. The parser bounds the depth at 128.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -14,9 +14,7 @@ use super::NAME_CHARS_MAX;
 use crate::raw::RESERVED;
 
 /// As many are told of; Kubernetes stops there too.
-const DUPLICATES_MAX: usize = 100;
-/// What YAML may come to when its aliases are followed, in bytes of JSON roughly: more than a request may bring.
-const EXPANDED_BYTES_MAX: usize = 4 << 20;
+pub(crate) const DUPLICATES_MAX: usize = 100;
 
 /// Objects and lists of a document, where an object with members counts as [`FULL_OBJECT`]. Five bytes make one that takes 700, so this
 /// keeps a tree within 50 MB, of which a write holds several; what the store takes has fewer, unless it is made of little else.
@@ -72,89 +70,21 @@ impl Room {
 
 /// Parses `bytes`; the second result tells of duplicate keys.
 pub(crate) fn parse(bytes: &[u8], room: &Room) -> Result<(Value, Vec<String>), serde_json::Error> {
-    let notes = Notes::new(&[], room);
+    let notes = Notes { duplicates: RefCell::default(), room };
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = Seed(&notes).deserialize(&mut deserializer)?;
     deserializer.end()?;
     Ok((value, notes.findings()))
 }
 
-/// The same for one YAML document.
-pub(super) fn parse_yaml(bytes: &[u8]) -> Result<(Value, Vec<String>), serde_norway::Error> {
-    if let Some(objection) = super::scan::objection(bytes) {
-        return Err(serde_norway::Error::custom(objection));
-    }
-    let room = Room::of_request();
-    let notes = Notes::new(bytes, &room);
-    let mut value = Seed(&notes).deserialize(serde_norway::Deserializer::from_slice(bytes))?;
-    merge_keys(&mut value);
-    Ok((value, notes.findings()))
-}
-
-/// YAML 1.1's `<<`: a map has the members of those that it names, unless it has its own.
-fn merge_keys(value: &mut Value) {
-    match value {
-        Value::Array(list) => list.iter_mut().for_each(merge_keys),
-        Value::Object(map) => {
-            map.values_mut().for_each(merge_keys);
-            let Some(named) = map.remove("<<") else { return };
-            let all = if let Value::Array(all) = named { all } else { vec![named] };
-            for mut named in all.into_iter().filter_map(|mut named| named.as_object_mut().map(std::mem::take)) {
-                // The smaller goes into the larger: they may lie a hundred levels within each other.
-                if named.len() > map.len() {
-                    std::mem::swap(map, &mut named);
-                    map.extend(named);
-                } else {
-                    named.into_iter().for_each(|(name, inner)| _ = map.entry(name).or_insert(inner));
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
 struct Notes<'a> {
     /// Paths of duplicate keys, such as `.spec.ports[0].name`. Hardly any document has one: so a path begins where the key is, and
     /// grows on the way back to the document's start.
     duplicates: RefCell<Vec<String>>,
-    /// In YAML they are told by their lines instead.
-    lines: RefCell<Vec<String>>,
-    /// The document, if it is YAML.
-    yaml: &'a [u8],
-    /// What it has come to so far.
-    expanded: Cell<usize>,
     room: &'a Room,
 }
 
-impl<'a> Notes<'a> {
-    fn new(yaml: &'a [u8], room: &'a Room) -> Self {
-        Self { duplicates: RefCell::default(), lines: RefCell::default(), yaml, expanded: Cell::new(0), room }
-    }
-
-    /// The parser bounds how often it follows an alias, and not what it copies then.
-    fn expand<E: serde::de::Error>(&self, bytes: usize) -> Result<(), E> {
-        if self.yaml.is_empty() {
-            return Ok(());
-        }
-        self.expanded.set(self.expanded.get() + bytes);
-        if self.expanded.get() > EXPANDED_BYTES_MAX {
-            Err(E::custom("document contains excessive aliasing"))
-        } else {
-            Ok(())
-        }
-    }
-
-    /// The YAML before a text that the parser lends from the document; it tells in no other way where a text stands.
-    fn before(&self, lent: &str) -> Option<&[u8]> {
-        self.yaml.get(..lent.as_ptr().addr().wrapping_sub(self.yaml.as_ptr().addr()))
-    }
-
-    /// Whether such a text is without quotes.
-    fn is_plain(&self, lent: &str) -> bool {
-        self.before(lent)
-            .is_some_and(|before| !matches!(before, [] | [.., b'"' | b'\'']) && !before.ends_with(b"!!str "))
-    }
-
+impl Notes<'_> {
     fn within<T>(&self, step: impl Display, read: impl FnOnce() -> T) -> T {
         let before = self.duplicates.borrow().len();
         let result = read();
@@ -165,20 +95,15 @@ impl<'a> Notes<'a> {
     }
 
     fn duplicate(&self, key: &str) {
-        let (mut paths, mut lines) = (self.duplicates.borrow_mut(), self.lines.borrow_mut());
-        if paths.len() + lines.len() == DUPLICATES_MAX {
-            return;
-        }
-        match self.before(key).map(|before| before.split(|byte| *byte == b'\n').count()) {
-            Some(line) => lines.push(format!("line {line}: key {key:?} already set in map")),
-            None => paths.push(format!(".{key}")),
+        let mut paths = self.duplicates.borrow_mut();
+        if paths.len() < DUPLICATES_MAX {
+            paths.push(format!(".{key}"));
         }
     }
 
     fn findings(self) -> Vec<String> {
         let paths = self.duplicates.into_inner().into_iter();
-        let paths = paths.map(|path| format!("duplicate field {:?}", path.trim_start_matches('.')));
-        paths.chain(self.lines.into_inner()).collect()
+        paths.map(|path| format!("duplicate field {:?}", path.trim_start_matches('.'))).collect()
     }
 }
 
@@ -194,8 +119,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        let value = deserializer.deserialize_any(self)?;
-        self.0.expand(2 + value.as_str().map_or(0, str::len)).map(|()| value)
+        deserializer.deserialize_any(self)
     }
 }
 
@@ -224,11 +148,6 @@ impl<'de> Visitor<'de> for Seed<'_> {
 
     fn visit_str<E>(self, value: &str) -> Result<Value, E> {
         Ok(value.into())
-    }
-
-    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Value, E> {
-        let older = if self.0.is_plain(value) { crate::yaml::older_meaning(value) } else { None };
-        Ok(older.unwrap_or_else(|| value.into()))
     }
 
     fn visit_string<E>(self, value: String) -> Result<Value, E> {
@@ -261,7 +180,6 @@ impl<'de> Visitor<'de> for Seed<'_> {
             if map.is_empty() {
                 self.0.room.take_members().map_err(A::Error::custom)?;
             }
-            self.0.expand::<A::Error>(4 + key.len())?;
             if map.contains_key(&*key) {
                 self.0.duplicate(&key);
             }
