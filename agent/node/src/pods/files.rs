@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use agent_core::manifest;
+use api::decode::{self, Decoded, Validation};
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::PostParams;
@@ -56,7 +57,13 @@ pub(super) fn read(folder: &Path, node: &str) -> Vec<Pod> {
             return Err(format!("it has {length} bytes"));
         }
         let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-        let pod: Pod = serde_norway::from_str(&text).map_err(|error| error.to_string())?;
+        // As the API would: `0644` is a number there, and `<<` a merge.
+        let decoded = decode::yaml(text.as_bytes(), api::schema::kind_type("", "v1", "Pod"), Validation::Warn);
+        let Decoded { object, warnings } = decoded.map_err(|error| error.to_string())?;
+        if !warnings.is_empty() {
+            tracing::warn!(file = %path.display(), "parts of a pod's file are passed over: {}", warnings.join(", "));
+        }
+        let pod: Pod = serde_json::from_value(object).map_err(|error| error.to_string())?;
         manifest::own(pod, &path.display().to_string(), &text, node)
     };
     let pod = |(path, (_, length)): (PathBuf, (Option<SystemTime>, u64))| match read(&path, length) {
@@ -248,5 +255,24 @@ mod tests {
         let names: Vec<String> = read(dir.path(), "n").into_iter().filter_map(|pod| pod.metadata.name).collect();
         assert_eq!(names, ["a-n", "b-n"]);
         assert!(read(&dir.path().join("nothing"), "n").is_empty());
+    }
+
+    #[test]
+    fn a_file_means_what_it_means_to_kubectl() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let text = "metadata: {name: a}
+spec:
+  hostNetwork: yes
+  volumes: [{name: v, downwardAPI: {defaultMode: 0644}}]
+  containers:
+  - &first {name: c, image: i, securityContext: {runAsUser: 7}, resources: {limits: {cpu: 0.5}}}
+  - {<<: *first, name: d}
+";
+        std::fs::write(dir.path().join("a.yaml"), text).expect("written");
+        let spec = serde_json::json!(read(dir.path(), "n").first().expect("a pod").spec);
+        assert_eq!(spec["hostNetwork"], true);
+        assert_eq!(spec["volumes"][0]["downwardAPI"]["defaultMode"], 0o644);
+        assert_eq!(spec["containers"][1]["securityContext"]["runAsUser"], 7);
+        assert_eq!(spec["containers"][1]["resources"]["limits"]["cpu"], "500m");
     }
 }
