@@ -10,7 +10,8 @@ use json_patch::jsonptr::{Pointer, PointerBuf, Token};
 use json_patch::{AddOperation, MoveOperation, PatchOperation, RemoveOperation};
 use serde_json::Value;
 
-use crate::decode::branches;
+use crate::decode::tree::{self, Room};
+use crate::decode::{FINDINGS_MAX, NAME_CHARS_MAX, branches};
 use crate::status::Status;
 
 /// Operations a JSON patch may hold, as in Kubernetes.
@@ -61,17 +62,20 @@ impl PatchError {
     }
 }
 
-/// Applies a JSON patch.
+/// Applies a JSON patch. Returns what strict decoding says of it: members that stand twice, or that no operation has.
 ///
 /// # Errors
 /// See [`PatchError`]; the object is then unchanged.
-pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
-    let Value::Array(mut steps) = crate::decode::value(patch).map_err(|e| PatchError::Syntax(e.to_string()))? else {
+pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<Vec<String>, PatchError> {
+    let (steps, duplicates) = tree::parse(patch, &Room::of_request()).map_err(|e| PatchError::Syntax(e.to_string()))?;
+    let Value::Array(mut steps) = steps else {
         return Err(PatchError::Syntax("it is no list of operations".to_owned()));
     };
     if steps.len() > OPERATIONS_MAX {
         return Err(PatchError::TooLong(steps.len()));
     }
+    let findings = duplicates.into_iter().chain(unknown_members(&steps)).take(FINDINGS_MAX);
+    let findings = findings.map(|finding| format!("json patch {finding}")).collect();
     // Go's `omitempty` leaves a null out, and its library doesn't miss it.
     for step in steps.iter_mut().filter_map(Value::as_object_mut) {
         step.entry("value").or_insert(Value::Null);
@@ -106,7 +110,16 @@ pub fn json_patch(object: &mut Value, patch: &[u8]) -> Result<(), PatchError> {
         }
     }
     *object = changed;
-    Ok(())
+    Ok(findings)
+}
+
+/// A misspelt `value` would be a null.
+fn unknown_members(steps: &[Value]) -> impl Iterator<Item = String> {
+    steps.iter().enumerate().flat_map(|(index, step)| {
+        let names = step.as_object().into_iter().flat_map(|members| members.keys());
+        let unknown = names.filter(|name| !matches!(name.as_str(), "op" | "path" | "from" | "value"));
+        unknown.map(move |name| format!("unknown field {:?}", format!("[{index}].{name:.NAME_CHARS_MAX$}")))
+    })
 }
 
 fn carry_out(object: &mut Value, operation: &PatchOperation) -> Result<(), PatchError> {

@@ -146,7 +146,7 @@ fn a_json_patch_counts_lists_from_their_ends_too() {
     let patched = |op: &str, path: &str| {
         let mut object = json!({"-1": [1, [2]]});
         let patch = json!([{"op": op, "path": path, "from": "/-1/-2", "value": 2}]);
-        json_patch(&mut object, patch.to_string().as_bytes()).ok().map(|()| object["-1"].take())
+        json_patch(&mut object, patch.to_string().as_bytes()).ok().map(|_| object["-1"].take())
     };
     assert_eq!(patched("add", "/-1/-1"), Some(json!([1, [2], 2])));
     assert_eq!(patched("add", "/-1/-3"), Some(json!([2, 1, [2]])));
@@ -305,7 +305,7 @@ fn a_patch_of_too_many_operations_is_too_large() {
         let patch = Value::from(vec![json!({"op": "add", "path": "/a", "value": 1}); count]).to_string();
         json_patch(&mut json!({}), patch.as_bytes()).map_err(|error| error.to_status().code())
     };
-    assert_eq!([OPERATIONS_MAX, OPERATIONS_MAX + 1].map(code), [Ok(()), Err(413)]);
+    assert_eq!([OPERATIONS_MAX, OPERATIONS_MAX + 1].map(code), [Ok(vec![]), Err(413)]);
 }
 
 /// Each copy doubles the list: nine make 190 KB of JSON, and 20 MB of a tree.
@@ -315,6 +315,6 @@ fn a_small_patch_does_not_copy_a_small_object_into_a_large_one() {
         let patch = Value::from(vec![json!({"op": "copy", "from": "/a", "path": "/a/-"}); copies]);
         json_patch(&mut json!({"a": vec![json!({"": 0}); objects]}), patch.to_string().as_bytes())
     };
-    assert_eq!([patched(50, 7), patched(50_000, 1)], [Ok(()), Ok(())]);
+    assert_eq!([patched(50, 7), patched(50_000, 1)], [Ok(vec![]), Ok(vec![])]);
     assert!(patched(50, 9).is_err_and(|why| why.to_string().contains("too many objects")));
 }

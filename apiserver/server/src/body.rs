@@ -193,14 +193,17 @@ impl<'a> Patch<'a> {
     /// What it makes of an object, checked as a body would be.
     pub(crate) fn onto(&self, old: &Value) -> Result<Value, Status> {
         let (Self { call, target, way }, mut object) = (self, old.clone());
+        let (resource, validation) = (target.sub.unwrap_or(target.resource), call.options()?.validation);
         match way.as_ref().map_err(Status::clone)? {
-            Way::Json => merge::json_patch(&mut object, &call.body).map_err(|error| error.to_status())?,
+            Way::Json => {
+                let findings = merge::json_patch(&mut object, &call.body).map_err(|error| error.to_status())?;
+                call.warn(decode::judge(findings, validation).map_err(invalid_patch)?);
+            }
             Way::Merge(patch) => merge::merge_patch(&mut object, patch),
             Way::Strategic(ty, patch) => {
                 merge::strategic(*ty, &mut object, patch).map_err(|error| error.to_status())?
             }
         }
-        let (resource, validation) = (target.sub.unwrap_or(target.resource), call.options()?.validation);
         call.warn(decode::object(&mut object, resource.ty, validation).map_err(invalid_patch)?);
         call.warn(prune(target, &mut object, validation).map_err(invalid_patch)?);
         check_kind(resource, &mut object).map_err(invalid_patch)?;

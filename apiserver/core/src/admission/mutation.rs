@@ -128,7 +128,7 @@ fn mutated(policy: &Value, mutation: &Value, act: &Act<'_>, params: &Value, kind
     if is_patch {
         return match merge::json_patch(&mut new, made.to_string().as_bytes()) {
             // A test is the condition of its patch.
-            Ok(()) | Err(PatchError::Test(_)) => Ok(new),
+            Ok(_) | Err(PatchError::Test(_)) => Ok(new),
             Err(error) => {
                 // What CEL has made is JSON, unless it has too many objects or levels.
                 let is_excess =
