@@ -90,35 +90,63 @@ pub(super) fn document(ty: TypeId, bytes: &[u8]) -> Result<Map<String, Value>, P
 
 fn message(ty: TypeId, bytes: &[u8], within: Within<'_>) -> Result<Map<String, Value>, ProtobufError> {
     within.room.take()?;
-    let out = members(ty, bytes, within)?;
+    let mut out = Map::new();
+    members(ty, bytes, within, &mut out)?;
     if !out.is_empty() {
         within.room.take_members()?;
     }
     Ok(out)
 }
 
-/// Those of a message that is embedded are no object of their own.
-fn members(ty: TypeId, bytes: &[u8], Within { depth, room }: Within<'_>) -> Result<Map<String, Value>, ProtobufError> {
+/// Adds a message's fields to an object: its own, or that of the message which embeds it.
+fn members(
+    ty: TypeId,
+    bytes: &[u8],
+    Within { depth, room }: Within<'_>,
+    out: &mut Map<String, Value>,
+) -> Result<(), ProtobufError> {
     if depth > DEPTH_MAX {
         return Err(ProtobufError::Depth);
     }
     let within = Within { depth: depth + 1, room };
-    let mut out = Map::new();
+    // Tags rise, as encoders write them; only if they don't can a field have been there before.
+    let mut highest = if out.is_empty() { 0 } else { u64::MAX };
     let mut reader = Reader::new(bytes);
     while let Some((tag, wire)) = reader.key()? {
         match find(ty, tag) {
             None => reader.skip(wire)?,
             Some(Wire::Embedded(_, inner)) => {
                 expect(wire, 2, tag)?;
-                out.extend(members(inner, reader.bytes()?, within)?);
+                members(inner, reader.bytes()?, within, out)?;
             }
             Some(Wire::Field(index)) => {
-                let field = &ty.fields()[usize::from(index)];
-                read_field(field, wire, &mut reader, within, &mut out)?;
+                let read = if tag > highest { read_field } else { read_field_again };
+                read(&ty.fields()[usize::from(index)], wire, &mut reader, within, out)?;
             }
         }
+        highest = highest.max(tag);
     }
-    Ok(out)
+    Ok(())
+}
+
+/// A message goes on where it has ended, and any other single value is replaced, also by a zero.
+/// Source: protobuf.dev/programming-guides/encoding, "Last One Wins".
+fn read_field_again(
+    field: &Field,
+    wire: u64,
+    reader: &mut Reader<'_>,
+    within: Within<'_>,
+    out: &mut Map<String, Value>,
+) -> Result<(), ProtobufError> {
+    match (field.shape, out.get_mut(field.name)) {
+        (Shape::One(Element::Ref(ty)), Some(Value::Object(begun))) if !begun.is_empty() => {
+            expect(wire, 2, u64::from(field.tag))?;
+            return members(ty, reader.bytes()?, within, begun);
+        }
+        (Shape::One(_), Some(_)) => drop(out.remove(field.name)),
+        _ => {}
+    }
+    read_field(field, wire, reader, within, out)
 }
 
 fn find(ty: TypeId, tag: u64) -> Option<Wire> {
@@ -242,9 +270,9 @@ fn element(
         Element::Bytes => Ok(STANDARD.encode(bytes).into()),
         Element::Quantity => Ok(wrapped_text(bytes, 1)?.unwrap_or_else(|| "0".to_owned()).into()),
         Element::Time | Element::MicroTime => read_time(kind, bytes),
-        Element::Duration => Ok(time::format_duration(numbers(bytes)?.0).into()),
+        Element::Duration => Ok(time::format_duration(numbers::<1>(bytes)?[0]).into()),
         Element::IntOrString => {
-            let (kind, int) = numbers(bytes)?;
+            let [kind, int] = numbers(bytes)?;
             Ok(if kind == 1 { wrapped_text(bytes, 3)?.unwrap_or_default().into() } else { int.into() })
         }
         Element::Raw | Element::FieldsV1 | Element::Json => {
@@ -272,7 +300,7 @@ fn element(
         Element::SchemaOrStrings(ty) => schema_or(ty, bytes, within, |inner| Ok(text(inner).into())),
         Element::SchemaOrBool(ty) => {
             let mut schema = None;
-            let allows = numbers(bytes)?.0 != 0;
+            let allows = numbers(bytes)? != [0];
             each(bytes, |tag, inner| {
                 if tag == 2 {
                     schema = Some(message(ty, inner, within)?);
@@ -292,7 +320,7 @@ fn read_time(kind: Element, bytes: &[u8]) -> Result<Value, ProtobufError> {
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
-    let (seconds, nanos) = numbers(bytes)?;
+    let [seconds, nanos] = numbers(bytes)?;
     let nanos = i32::try_from(nanos).unwrap_or(0);
     let shown = if kind == Element::Time { time::format_seconds(seconds) } else { time::format_micros(seconds, nanos) };
     Ok(shown.map_or(Value::Null, Value::String))
@@ -313,28 +341,28 @@ fn each(bytes: &[u8], mut visit: impl FnMut(u64, &[u8]) -> Result<(), ProtobufEr
 
 /// The text under a tag.
 fn wrapped_text(bytes: &[u8], wanted: u64) -> Result<Option<String>, ProtobufError> {
-    let mut found = None;
-    each(bytes, |tag, inner| {
+    let (mut found, mut reader) = (None, Reader::new(bytes));
+    while let Some((tag, wire)) = reader.key()? {
         if tag == wanted {
-            found = Some(text(inner));
+            expect(wire, 2, tag)?;
+            found = Some(text(reader.bytes()?));
+        } else {
+            reader.skip(wire)?;
         }
-        Ok(())
-    })?;
+    }
     Ok(found)
 }
 
-/// The numbers under tags 1 and 2; 0 if absent.
-fn numbers(bytes: &[u8]) -> Result<(i64, i64), ProtobufError> {
-    let (mut first, mut second) = (0, 0);
-    let mut reader = Reader::new(bytes);
+/// The numbers under the first tags; 0 if absent.
+fn numbers<const TAGS: usize>(bytes: &[u8]) -> Result<[i64; TAGS], ProtobufError> {
+    let (mut found, mut reader) = ([0; TAGS], Reader::new(bytes));
     while let Some((tag, wire)) = reader.key()? {
-        match (tag, wire) {
-            (1, 0) => first = reader.varint()? as i64,
-            (2, 0) => second = reader.varint()? as i64,
-            _ => reader.skip(wire)?,
+        match (1..).zip(&mut found).find(|(own, _)| *own == tag) {
+            Some((_, number)) => *number = expect(wire, 0, tag).and_then(|()| reader.varint())? as i64,
+            None => reader.skip(wire)?,
         }
     }
-    Ok((first, second))
+    Ok(found)
 }
 
 fn schema_or(
@@ -353,4 +381,35 @@ fn schema_or(
         Ok(())
     })?;
     Ok(schema.map_or(Value::Array(list), Value::Object))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::protobuf::{decode, encode};
+
+    fn pod() -> TypeId {
+        crate::schema::kind_type("", "v1", "Pod").expect("a type")
+    }
+
+    #[test]
+    fn one_message_behind_another_is_merged_into_it() {
+        let first =
+            json!({"metadata": {"name": "a", "labels": {"a": "1"}, "finalizers": ["a"]}, "spec": {"priority": 1}});
+        let first = encode(pod(), &first).expect("a pod");
+        // A label, a finalizer, and an empty name.
+        let second = b"\x0a\x0d\x5a\x06\x0a\x01b\x12\x012\x72\x01b\x0a\x00";
+        let read = decode(pod(), &[&first[..], second].concat()).expect("a pod");
+        assert_eq!(read["metadata"], json!({"labels": {"a": "1", "b": "2"}, "finalizers": ["a", "b"]}));
+        assert_eq!(read["spec"]["priority"], 1);
+    }
+
+    #[test]
+    fn a_time_or_amount_of_another_wire_type_is_not_taken_for_zero() {
+        // `creationTimestamp` with seconds as bytes; `overhead` with an amount as a number.
+        assert_eq!(decode(pod(), b"\x0a\x04\x42\x02\x0a\x00"), Err(ProtobufError::WireType(2, 1)));
+        assert_eq!(decode(pod(), b"\x12\x07\x82\x02\x04\x12\x02\x08\x01"), Err(ProtobufError::WireType(0, 1)));
+    }
 }

@@ -42,10 +42,12 @@ fn read(call: &Call, ty: Option<TypeId>, validation: Validation) -> Result<Resul
     })
 }
 
-/// What an envelope of protobuf holds: if it names no kind, the type that is expected.
+/// What an envelope of protobuf holds: if it names no kind, or that one without a version, the type that is expected.
 pub(crate) fn unwrapped(body: &[u8], expected: Option<TypeId>) -> Result<Value, api::protobuf::ProtobufError> {
     match (api::protobuf::decode_envelope(body)?, expected) {
-        (envelope, Some(ty)) if envelope.kind.is_empty() => api::protobuf::decode(ty, envelope.raw),
+        (said, Some(ty)) if said.kind.is_empty() || said.api_version.is_empty() && said.kind == ty.name() => {
+            api::protobuf::decode(ty, said.raw)
+        }
         _ => api::protobuf::decode_object(body),
     }
 }
