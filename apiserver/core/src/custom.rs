@@ -10,6 +10,7 @@ pub mod conversion;
 mod definition;
 mod dormant;
 mod keywords;
+mod lists;
 mod outline;
 mod rules;
 pub mod schema;

@@ -1,15 +1,15 @@
 //! Whether an object is what its schema asks for; the texts are upstream's.
 //!
-//! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/{validation,schema/listtype}`.
+//! Source: `kube-openapi/pkg/validation`, `apiextensions-apiserver/pkg/apiserver/validation`.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 
 use api::status::Cause;
 use expressions::{format, pattern};
 use serde_json::Value;
 
+use super::lists;
 use super::schema::{self, EITHER, EMBEDDED, below, is, member, with_past};
 use crate::kinds;
 use crate::lifecycle::Part;
@@ -59,9 +59,9 @@ pub(super) fn written(schema: &Value, part: Part, object: &Value, old: Option<&V
         None => Vec::new(),
     };
     // Who had an element twice before a list became a set may go on so, in all lists.
-    let is_twice = |cause: &Cause| cause.reason() == "FieldValueDuplicate";
-    if causes.iter().any(is_twice) && old.is_some_and(|old| faults(schema, old, None, "").iter().any(is_twice)) {
-        causes.retain(|cause| !is_twice(cause));
+    let twice = lists::faults(schema, object);
+    if !twice.is_empty() && old.is_none_or(|old| lists::faults(schema, old).is_empty()) {
+        causes.extend(twice);
     }
     causes.extend(["apiVersion", "kind"].into_iter().filter_map(|field| namesake(field, object, old)));
     causes
@@ -286,40 +286,12 @@ impl<'a> Checker<'a> {
         if let Some(least) = count(schema, "minItems").filter(|least| list.len() < *least) {
             self.invalid(path, &list.len().into(), &format!("should have at least {least} items"));
         }
-        self.distinct(schema, list, path);
         let Some(items) = schema.get("items") else { return };
         let effort = self.effort;
         for (index, (inner, old)) in with_past(schema, list, old).enumerate().take_while(|_| !effort.is_spent()) {
             // Also for one that isn't looked at.
             effort.spend(1 + path.len() / STEP_BYTES);
             self.value(items, inner, old, &format!("{path}[{index}]"));
-        }
-    }
-
-    /// Sets and maps hold each element once.
-    fn distinct(&mut self, schema: &Value, list: &[Value], path: &str) {
-        let keys = schema.get("x-kubernetes-list-map-keys").and_then(Value::as_array);
-        let identity = |element: &Value| match schema.get("x-kubernetes-list-type").and_then(Value::as_str) {
-            Some("set") => Some(element.to_string()),
-            Some("map") => {
-                let keys = keys.into_iter().flatten().filter_map(Value::as_str);
-                let parts = keys.filter_map(|key| Some((key.to_owned(), element.get(key)?.clone())));
-                Some(Value::Object(parts.collect()).to_string())
-            }
-            _ => None,
-        };
-        if let Some(index) =
-            keys.and_then(|_| list.iter().position(|element| !element.is_object() && !element.is_null()))
-        {
-            let why = format!("Invalid value: {}: must be an object for an array of list-type map", list[index]);
-            return self.tell("FieldValueInvalid", &format!("{path}[{index}]"), why);
-        }
-        let mut seen = BTreeMap::new();
-        for (index, element) in list.iter().enumerate() {
-            let Some(identity) = identity(element) else { return };
-            if *seen.entry(identity.clone()).and_modify(|times| *times += 1).or_insert(1) == 2 {
-                self.tell("FieldValueDuplicate", &format!("{path}[{index}]"), format!("Duplicate value: {identity}"));
-            }
         }
     }
 

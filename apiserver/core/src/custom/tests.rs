@@ -128,7 +128,9 @@ fn faults_below_a_long_key_do_not_fill_the_memory() {
     let element = json!({"type": "integer", "minimum": 1, "x-kubernetes-validations": [{"rule": "self > 0"}]});
     let schema = json!({"type": "object", "additionalProperties": {"type": "array", "items": element}});
     let object = json!({"k".repeat(100_000): vec![0; 10_000]});
-    for found in [check::faults(&schema, &object, None, ""), rules::broken(&schema, &object, None)] {
+    let sets = json!({"additionalProperties": {"items": {"x-kubernetes-list-type": "set", "items": {}}}});
+    let twice = lists::faults(&sets, &json!({"k".repeat(100_000): vec![[0, 0]; 10_000]}));
+    for found in [check::faults(&schema, &object, None, ""), rules::broken(&schema, &object, None), twice] {
         assert!((1000..5000).contains(&found.len()), "{} causes", found.len());
     }
 }
