@@ -12,6 +12,7 @@ mod dormant;
 mod keywords;
 mod lists;
 mod outline;
+mod prune;
 mod rules;
 pub mod schema;
 mod structural;
@@ -25,7 +26,7 @@ pub(crate) use rules::is_of_cost;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use api::decode::DecodeError;
+use api::decode::{self, DecodeError, Validation};
 use api::resources::{self, Column, Custom, Resource, Scale};
 use api::status::{Cause, Status};
 use base64::Engine as _;
@@ -36,6 +37,7 @@ use serde_json::Value;
 
 use self::dormant::Dormant;
 use self::outline::Steps;
+use self::prune::{Nulls, Told};
 use crate::lifecycle::Part;
 use crate::{meta, stored};
 
@@ -292,20 +294,30 @@ impl Version {
     /// # Errors
     /// If its metadata is none.
     pub fn prune(&self, object: &mut Value) -> Result<Vec<String>, DecodeError> {
-        let mut gone = Vec::new();
-        schema::prune(self.schema(), object, "", &mut gone).map(|()| gone)
+        prune::unknown(self.schema(), object, "", Told::All)
     }
 
-    /// Removes what is applied into a map whose schema says nothing of its members, such as the `metadata` of many a pod template.
-    /// Any other field that the schema doesn't know is refused. Source: `kube-openapi/pkg/schemaconv`, where such a map takes all.
-    pub fn empty_bare(&self, applied: &mut Value) {
-        schema::empty_bare(self.schema(), true, applied);
+    /// The same of what is applied, where only some places may have what is unknown.
+    ///
+    /// # Errors
+    /// If its metadata is none; [`DecodeError::Strict`] for all other places.
+    pub fn prune_applied(&self, applied: &mut Value) -> Result<(), DecodeError> {
+        decode::judge(prune::unknown(self.schema(), applied, "", Told::Typed)?, Validation::Strict).map(drop)
+    }
+
+    /// The same of what an apply has made of an object; and removes the nulls that no type will refuse, and no reader would be shown.
+    ///
+    /// # Errors
+    /// If its metadata is none.
+    pub fn prune_merged(&self, merged: &mut Value) -> Result<(), DecodeError> {
+        prune::nulls(self.schema(), merged, Nulls::Untyped);
+        prune::unknown(self.schema(), merged, "", Told::Nothing).map(drop)
     }
 
     /// Removes the nulls that the schema has no use for. Those that are applied stay, and are refused: to take one for nothing would
     /// remove all that its author had there.
     pub fn drop_nulls(&self, object: &mut Value) {
-        schema::drop_nulls(self.schema(), object);
+        prune::nulls(self.schema(), object, Nulls::All);
     }
 
     /// Fills in the schema's defaults.
@@ -323,8 +335,8 @@ impl Version {
     /// If its metadata is none, or its defaults are too many.
     pub fn conform(&self, object: &mut Value) -> Result<(), DecodeError> {
         let own = self.schema_of(meta::text(object, "/apiVersion")).unwrap_or_else(|| self.schema());
-        schema::prune(own, object, "", &mut Vec::new())?;
-        schema::drop_nulls(own, object);
+        prune::unknown(own, object, "", Told::Nothing)?;
+        prune::nulls(own, object, Nulls::All);
         schema::fill(own, object).map_err(|error| DecodeError::Value(error.to_string()))
     }
 

@@ -77,12 +77,9 @@ pub(crate) fn object(call: &Call, target: &Target) -> Result<Value, Status> {
 
 /// Removes what a custom resource's schema doesn't know, and the nulls that it has no use for; returns what is to be told of that.
 pub(crate) fn prune(target: &Target, object: &mut Value, validation: Validation) -> Result<Vec<String>, DecodeError> {
-    custom(target).into_iter().for_each(|custom| custom.drop_nulls(object));
-    prune_but_nulls(target, object, validation)
-}
-
-fn prune_but_nulls(target: &Target, object: &mut Value, validation: Validation) -> Result<Vec<String>, DecodeError> {
-    custom(target).map_or(Ok(Vec::new()), |custom| decode::judge(custom.prune(object)?, validation))
+    let Some(custom) = custom(target) else { return Ok(Vec::new()) };
+    custom.drop_nulls(object);
+    decode::judge(custom.prune(object)?, validation)
 }
 
 /// The custom resource that a body is an object of.
@@ -228,16 +225,17 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Said, Status> {
     let Decoded { mut object, warnings } =
         decoded.map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))?;
     call.warn(warnings);
-    if object.get("kind").and(object.get("apiVersion")).is_none() {
+    if ["/kind", "/apiVersion"].iter().any(|said| meta::text(&object, said).is_empty()) {
         return Err(Status::bad_request("invalid object type: what is applied must say its apiVersion and kind"));
     }
     check_kind(resource, &mut object)?;
     call.understood();
-    custom(target).into_iter().for_each(|custom| custom.empty_bare(&mut object));
     let with_nulls = (target.subresource() != "scale" && nulls::exist(&object)).then(|| object.clone());
     let unusual = amounts::unusual(resource.ty, &object);
-    let known = decode::object(&mut object, resource.ty, Validation::Strict)
-        .and_then(|_| prune_but_nulls(target, &mut object, Validation::Strict));
+    let known = match custom(target) {
+        Some(custom) => custom.prune_applied(&mut object),
+        None => decode::object(&mut object, resource.ty, Validation::Strict).map(drop),
+    };
     known.map_err(|error| match error {
         DecodeError::Strict(unknown) => {
             let told = unknown
@@ -263,11 +261,11 @@ pub(crate) fn applied(call: &Call, target: &Target) -> Result<Said, Status> {
     Ok(Said { object, is_raw })
 }
 
-/// Takes the nulls that were applied out of the object that came of it; of a custom one, those of its metadata, and
-/// one in place of its whole status. Its amounts get their canonical form.
+/// Takes the nulls that were applied out of the object that came of it; of a custom one, those of its metadata, those that
+/// no type would refuse, and one in place of its whole status. Its amounts get their canonical form.
 pub(crate) fn decode_merged(target: &Target, object: &mut Value) -> Result<(), Status> {
     decode::object(object, target.resource.ty, Validation::Ignore)
-        .and_then(|_| prune_but_nulls(target, object, Validation::Ignore))
+        .and_then(|_| custom(target).map_or(Ok(()), |custom| custom.prune_merged(object)))
         .map_err(|error| untyped(target, &error.to_string()))?;
     if target.subresource() == "status" && object["status"].is_null() {
         meta::take(object, "/status");

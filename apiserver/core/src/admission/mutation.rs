@@ -58,10 +58,7 @@ impl<'a> Kind<'a> {
     fn check(self, object: &mut Value) -> Result<(), DecodeError> {
         match self {
             Self::Own(resource) => decode::object(object, resource.ty, Validation::Strict).map(drop),
-            Self::Custom(version) => {
-                version.empty_bare(object);
-                decode::judge(version.prune(object)?, Validation::Strict).map(drop)
-            }
+            Self::Custom(version) => version.prune_applied(object),
         }
     }
 

@@ -4,7 +4,7 @@
 //!          defaulted when it is read. That takes a tree, and a dozen times as long as handing the bytes on. Few objects need it.
 //! Idea.    A schema is reduced to what these steps look at, and the bytes are read past that once, allocating nothing.
 //!
-//! Invariant: what fits is changed by none of `prune`, `drop_nulls` and `fill` in [`super::schema`]. In doubt it doesn't fit.
+//! Invariant: what fits is changed by nothing in [`super::prune`], nor by [`super::schema::fill`]. In doubt it doesn't fit.
 
 use std::collections::BTreeMap;
 
@@ -105,6 +105,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::custom::prune::{self, Nulls, Told};
     use crate::custom::schema;
 
     fn name() -> impl Strategy<Value = String> {
@@ -136,8 +137,8 @@ mod tests {
     }
 
     fn conformed(schema: &Value, mut object: Value, steps: Steps) -> Value {
-        schema::prune(schema, &mut object, "", &mut Vec::new()).expect("it has no metadata");
-        schema::drop_nulls(schema, &mut object);
+        prune::unknown(schema, &mut object, "", Told::Nothing).expect("it has no metadata");
+        prune::nulls(schema, &mut object, Nulls::All);
         if steps == Steps::PruningAndDefaulting {
             schema::fill(schema, &mut object).expect("few defaults");
         }

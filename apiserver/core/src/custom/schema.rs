@@ -1,15 +1,12 @@
-//! Structural schemas: what of an object they know, and what they fill in.
+//! Structural schemas: their parts, and what they fill in.
 //!
-//! Source: `apiextensions-apiserver/pkg/apiserver/schema/{pruning,defaulting}`.
+//! Source: `apiextensions-apiserver/pkg/apiserver/schema/defaulting`.
 
 use std::collections::{BTreeSet, HashMap};
 
-use api::decode::{self, BRANCHES_MAX, DecodeError, FULL_OBJECT, NAME_CHARS_MAX, Validation};
+use api::decode::{self, BRANCHES_MAX, FULL_OBJECT, NAME_CHARS_MAX, Validation};
 pub(crate) use expressions::schema::{EITHER, EMBEDDED, member};
 use serde_json::{Number, Value};
-
-/// Pruned fields that are told; each repeats its whole path.
-const GONE_MAX: usize = 1000;
 
 /// What every object has, whatever its schema says.
 pub(crate) const OF_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
@@ -136,78 +133,6 @@ fn is_reordered(schema: &Value, value: &Value, old: &Value) -> bool {
     }
 }
 
-/// Removes what the schema doesn't know, and notes in `gone` what is to be told of that. The metadata of a resource is
-/// what it is of every kind.
-pub(super) fn prune(schema: &Value, value: &mut Value, path: &str, gone: &mut Vec<String>) -> Result<(), DecodeError> {
-    prune_part(schema, false, value, path, gone)
-}
-
-/// The elements of a list that `is_open` are so too.
-fn prune_part(
-    schema: &Value,
-    is_open: bool,
-    value: &mut Value,
-    path: &str,
-    gone: &mut Vec<String>,
-) -> Result<(), DecodeError> {
-    let is_open = is_open || is(schema, OPEN);
-    if let Value::Array(list) = value {
-        let mut nested = list.iter_mut().enumerate().filter(|(_, inner)| inner.is_object() || inner.is_array());
-        return nested.try_for_each(|(index, inner)| {
-            prune_part(&schema["items"], is_open, inner, &format!("{path}[{index}]"), gone)
-        });
-    }
-    let Value::Object(map) = value else { return Ok(()) };
-    let is_resource = path.is_empty() || is(schema, EMBEDDED);
-    let is_common = |name: &str| is_resource && OF_OBJECTS.contains(&name);
-    if is_resource
-        && let Some(metadata) = map.get_mut("metadata").filter(|metadata| !metadata.is_null())
-        && let Some(ty) = metadata_type()
-    {
-        let unknown = decode::check(ty, metadata, Validation::Warn).map_err(|why| match path {
-            "" => why,
-            _ => DecodeError::Value(format!("{path}.metadata: Invalid value: {why}")),
-        })?;
-        gone.extend(unknown.iter().map(|told| told.replacen('"', &format!("\"{}.", below(path, "metadata")), 1)));
-    }
-    let others = schema.get("additionalProperties");
-    map.retain(|name, _| {
-        let stays = is_open || others.is_some() || is_common(name) || member(schema, name).is_some();
-        gone.extend((!stays && gone.len() < GONE_MAX).then(|| format!("unknown field {:?}", below(path, name))));
-        stays
-    });
-    for (name, inner) in
-        map.iter_mut().filter(|(name, inner)| !is_common(name) && (inner.is_object() || inner.is_array()))
-    {
-        if let Some(known) = member(schema, name).or(others) {
-            prune(known, inner, &below(path, name), gone)?;
-        }
-    }
-    Ok(())
-}
-
-/// Empties the maps below a schema of which it names no member and allows none. Pruning would too, and tell of it.
-pub(super) fn empty_bare(schema: &Value, is_root: bool, value: &mut Value) {
-    let is_bare = |part: &Value| {
-        part["type"] == "object"
-            && !["properties", "additionalProperties", OPEN, EMBEDDED].iter().any(|word| says(part, word))
-    };
-    let below = |known: &Value, inner: &mut Value| match inner {
-        Value::Object(map) if is_bare(known) => map.clear(),
-        _ => empty_bare(known, false, inner),
-    };
-    match value {
-        Value::Object(map) => {
-            for (name, inner) in map.iter_mut().filter(|(_, inner)| inner.is_object() || inner.is_array()) {
-                let is_own_metadata = name == "metadata" && (is_root || is(schema, EMBEDDED));
-                member(schema, name).filter(|_| !is_own_metadata).into_iter().for_each(|known| below(known, inner));
-            }
-        }
-        Value::Array(list) if !is(schema, OPEN) => list.iter_mut().for_each(|inner| below(&schema["items"], inner)),
-        _ => {}
-    }
-}
-
 /// Gives what is missing its default, and so within defaults. A null counts as missing where it isn't allowed, and stays
 /// if there is no default.
 ///
@@ -287,21 +212,6 @@ fn fill_within(schema: &Value, value: &mut Value, room: &mut Room) -> Result<(),
         _ => {}
     }
     Ok(())
-}
-
-/// Removes the members that are null, may not be, and have no default to take their place.
-pub(super) fn drop_nulls(schema: &Value, value: &mut Value) {
-    match value {
-        Value::Object(map) => map.retain(|name, inner| {
-            let may_have_any = inner.is_null() || inner.is_object() || inner.is_array();
-            may_have_any.then(|| member(schema, name)).flatten().is_none_or(|known| {
-                drop_nulls(known, inner);
-                !inner.is_null() || is(known, "nullable") || says(known, "default")
-            })
-        }),
-        Value::Array(list) => list.iter_mut().for_each(|inner| drop_nulls(&schema["items"], inner)),
-        _ => {}
-    }
 }
 
 /// The integer that a number such as `2.0` is exactly.

@@ -7,6 +7,7 @@ use expressions::pattern;
 use serde_json::{Value, json};
 
 use super::keywords::{self, Blamed, KEYS, LIST_TYPE, MAP_TYPE};
+use super::prune::{self, Told};
 use super::schema::{self, EITHER, EMBEDDED, OF_OBJECTS, OPEN, is, says};
 use super::{check, rules};
 use crate::kinds;
@@ -223,8 +224,8 @@ fn defaults(schema: &Value, surround: Option<Surround<'_>>, place: &str, spent: 
 fn spoils_object(default: &Value, surround: Surround<'_>) -> Option<Cause> {
     let mut object = json!({"apiVersion": "validation/v1", "kind": "Validation"});
     api::merge::merge_patch(&mut object, &surround(default.clone()));
-    let why = match schema::prune(&Value::Null, &mut object, "", &mut Vec::new()) {
-        Ok(()) => kinds::embedded(&object).first()?.to_string(),
+    let why = match prune::unknown(&Value::Null, &mut object, "", Told::Nothing) {
+        Ok(_) => kinds::embedded(&object).first()?.to_string(),
         Err(error) => error.to_string(),
     };
     Some(Cause::worded("", format!("Invalid value: {default}: must result in valid metadata: {why}")))
@@ -232,12 +233,12 @@ fn spoils_object(default: &Value, surround: Surround<'_>) -> Option<Cause> {
 
 /// Metadata has fields that no schema needs to name, and those that it hasn't are dropped when the default is used.
 fn has_unknown_fields(schema: &Value, default: &Value) -> Option<Cause> {
-    let (mut pruned, mut unknown) = (default.clone(), Vec::new());
-    if let Err(error) = schema::prune(schema, &mut default.clone(), "default", &mut Vec::new()) {
+    let mut pruned = default.clone();
+    if let Err(error) = prune::unknown(schema, &mut default.clone(), "default", Told::Nothing) {
         return Some(Cause::worded("metadata", format!("Invalid value: {default}: {error}")));
     }
     drop_metadata(schema, &mut pruned);
-    schema::prune(schema, &mut pruned, "default", &mut unknown).ok()?;
+    let unknown = prune::unknown(schema, &mut pruned, "default", Told::All).ok()?;
     unknown.first().map(|_| Cause::worded("", format!("Invalid value: {default}: must not have unknown fields")))
 }
 
