@@ -23,6 +23,8 @@ const TOO_DEEP: &str = "recursion limit exceeded";
 const NODES_MAX: usize = 1 << 18;
 /// What a document may come to when its aliases are followed, in bytes of JSON roughly: more than a request may bring.
 const EXPANDED_BYTES_MAX: usize = 4 << 20;
+/// What a node counts as beside its text.
+const NODE_BYTES: usize = 3;
 
 enum Kind {
     Scalar(Value),
@@ -115,7 +117,7 @@ impl<'a> Builder<'a> {
     fn visit(&mut self, at: usize, depth: usize) -> Result<(&'a Node, usize), String> {
         let at = if let Kind::Alias(anchored) = self.nodes[at].kind { anchored } else { at };
         let node = &self.nodes[at];
-        self.expanded += 3 + if let Kind::Scalar(Value::String(text)) = &node.kind { text.len() } else { 0 };
+        self.expanded += NODE_BYTES + if let Kind::Scalar(Value::String(text)) = &node.kind { text.len() } else { 0 };
         match node.kind {
             _ if self.expanded > EXPANDED_BYTES_MAX => Err("document contains excessive aliasing".to_owned()),
             // Also what ends an anchor that holds itself.
@@ -178,6 +180,8 @@ impl<'a> Builder<'a> {
     /// Of a map, or of a list of them, in which the earlier count.
     fn merge(&mut self, at: usize, depth: usize, map: &mut Map<String, Value>) -> Result<(), String> {
         let all = if let Kind::List = self.nodes[at].kind { self.within(at).collect() } else { vec![at] };
+        // Beforehand: each level of a map that merges itself would hold all of them.
+        self.expanded += NODE_BYTES * all.len();
         all.into_iter().rev().try_for_each(|one| match self.visit(one, depth)? {
             (Node { kind: Kind::Map, .. }, at) => self.members(at, depth + 1, map),
             _ => Err(self.nodes[one].fault("map merge requires map or sequence of maps as the value")),
@@ -237,8 +241,10 @@ mod tests {
         }
         // These leave nothing in the tree.
         let doubling = (1..60).map(|number| format!("- &a{number} {{<<: [*a{0}, *a{0}]}}\n", number - 1));
-        let yaml = format!("- &a0 {{}}\n{}", String::from_iter(doubling));
-        assert_eq!(tree(yaml), Err("document contains excessive aliasing".to_owned()));
+        let wide = format!("&a {{<<: [{}*a]}}", "x,".repeat(200_000));
+        for yaml in [format!("- &a0 {{}}\n{}", String::from_iter(doubling)), wide] {
+            assert_eq!(tree(yaml), Err("document contains excessive aliasing".to_owned()));
+        }
     }
 
     #[test]
