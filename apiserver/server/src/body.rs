@@ -17,6 +17,7 @@ use crate::router::Target;
 
 pub(crate) const MEDIA_TYPES: &str = "application/json, application/yaml, application/vnd.kubernetes.protobuf";
 const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
+const KINDLESS: &str = "Object 'Kind' is missing";
 
 fn unsupported(accepted: &str) -> Status {
     Status::unsupported_media_type(format!(
@@ -62,8 +63,8 @@ pub(crate) fn object(call: &Call, target: &Target) -> Result<Value, Status> {
         ))
     };
     let Decoded { mut object, warnings } = read(call, resource.ty, validation)?.map_err(bad)?;
-    if resource.ty.is_none() && object.get("kind").is_none() {
-        return Err(bad(DecodeError::Value("Object 'Kind' is missing".to_owned())));
+    if resource.ty.is_none() && meta::text(&object, "/kind").is_empty() {
+        return Err(bad(DecodeError::Value(KINDLESS.to_owned())));
     }
     if resource.ty.is_none() && object["kind"] != resource.kind {
         let cause = Cause::worded("kind", format!("Invalid value: {}: must be {}", object["kind"], resource.kind));
@@ -87,7 +88,7 @@ fn custom(target: &Target) -> Option<&Version> {
     target.custom.as_deref().filter(|_| target.subresource() != "scale")
 }
 
-/// A body that says what it is must be what the path says; one that doesn't is told.
+/// A body that says what it is must be what the path says; one that doesn't is told, unless it is a custom object.
 pub(crate) fn check_kind(resource: &Resource, object: &mut Value) -> Result<(), Status> {
     let (wanted_version, wanted_kind) = (resource.kind_api_version(), resource.kind);
     let text = |field: &str| object.get(field).and_then(Value::as_str).unwrap_or("").to_owned();
@@ -96,7 +97,10 @@ pub(crate) fn check_kind(resource: &Resource, object: &mut Value) -> Result<(), 
     let version = if version == "/v1" { "v1" } else { &version };
     // kubectl before 1.22 evicts by the version before.
     let accepted = version == wanted_version || (wanted_kind == "Eviction" && version == "policy/v1beta1");
-    if !version.is_empty() && !accepted {
+    if resource.ty.is_none() && kind.is_empty() {
+        return Err(Status::bad_request(KINDLESS));
+    }
+    if !accepted && (resource.ty.is_none() || !version.is_empty()) {
         return Err(Status::bad_request(format!(
             "the API version in the data ({version}) does not match the expected API version ({wanted_version})"
         )));

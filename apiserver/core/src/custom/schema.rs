@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use api::decode::{self, BRANCHES_MAX, FULL_OBJECT, NAME_CHARS_MAX, Validation};
 pub(crate) use expressions::schema::{EITHER, EMBEDDED, member};
-use serde_json::{Number, Value};
+use serde_json::{Map, Number, Value};
 
 /// What every object has, whatever its schema says.
 pub(crate) const OF_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
@@ -199,12 +199,8 @@ fn fill_within(schema: &Value, value: &mut Value, room: &mut Room) -> Result<(),
             }
             for (name, inner) in map {
                 member(schema, name).into_iter().try_for_each(|known| fill_within(known, inner, room))?;
-                // Only there may a default have unknown fields. What is no metadata at all is refused elsewhere.
-                if name == "metadata"
-                    && is(schema, EMBEDDED)
-                    && let Some(ty) = metadata_type()
-                {
-                    let _ = decode::check(ty, inner, Validation::Ignore);
+                if name == "metadata" && is(schema, EMBEDDED) {
+                    as_go_writes(inner);
                 }
             }
         }
@@ -212,6 +208,18 @@ fn fill_within(schema: &Value, value: &mut Value, room: &mut Room) -> Result<(),
         _ => {}
     }
     Ok(())
+}
+
+/// An embedded resource's metadata without what is empty, and without unknown fields, which only there a default may have. What is no
+/// metadata at all is refused elsewhere. Source: `schema/objectmeta/coerce.go`.
+fn as_go_writes(metadata: &mut Value) {
+    if metadata.is_null() {
+        *metadata = Value::Object(Map::new());
+    }
+    if let (Ok(_), Value::Object(fields)) = (decode::object(metadata, metadata_type(), Validation::Ignore), metadata) {
+        // The one pointer to a number.
+        fields.retain(|name, value| name == "deletionGracePeriodSeconds" || !api::schema::is_zero(value));
+    }
 }
 
 /// The integer that a number such as `2.0` is exactly.
