@@ -89,6 +89,21 @@ fn selectors_that_are_drawn_select_the_same() {
 }
 
 #[test]
+fn words_of_yaml_that_are_drawn_mean_the_same() {
+    converse_by_lot("drawn-words", drawn::words());
+}
+
+#[test]
+fn schemas_that_are_drawn_keep_the_same() {
+    converse_by_lot("drawn-schemas", drawn::schemas());
+}
+
+#[test]
+fn bodies_are_read_alike() {
+    converse("documents", 20);
+}
+
+#[test]
 fn each_method_on_each_path_is_answered_alike() {
     compare("methods", OFF_FOR_SUBJECTS, 10, methods::answers);
 }

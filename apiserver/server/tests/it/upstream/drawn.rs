@@ -1,10 +1,11 @@
-//! [Talks](super::talk) that the dice write: of roles, Pod Security, deletions and selectors.
+//! [Talks](super::talk) that the dice write: of roles, Pod Security, deletions, selectors, YAML and schemas.
 //!
 //! Problem. These decide by how several things meet: a wildcard and a subresource, a level and a version, a policy and a finalizer. Who
 //!          writes a talk thinks of the same meetings as who wrote the code.
 //! Idea.    Few words that mean much to each other, put together at random.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
 
 use super::dice::Dice;
 
@@ -229,4 +230,95 @@ pub(super) fn selectors() -> String {
         format!("GET {MAPS}?labelSelector={} show=/metadata/name", utf8_percent_encode(&text, NON_ALPHANUMERIC))
     });
     Vec::from_iter(made.chain(asked)).join("\n")
+}
+
+const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
+
+/// The line that defines a kind `K…` of the group `lot.example`, and the path of its objects.
+fn define(number: usize, schema: &Value) -> (String, String) {
+    let line = format!(
+        "POST /apis/apiextensions.k8s.io/v1/customresourcedefinitions show= {{metadata: {{name: k{number}.lot.example}}, \
+         spec: {{group: lot.example, scope: Cluster, names: {{plural: k{number}, kind: K{number}}}, \
+         versions: [{{name: v1, served: true, storage: true, schema: {{openAPIV3Schema: {schema}}}}}]}}}}"
+    );
+    (line, format!("/apis/lot.example/v1/k{number}"))
+}
+
+/// Words without quotes that are numbers or nearly so, as values and as keys.
+pub(super) fn words() -> String {
+    const PIECES: &str = "0 | 0 | 1 | 7 | 8 | 12 | _ | . | . | - | + | e | E | x | X | o | b | f | y | n | inf";
+    let (mut dice, (definition, path)) = (Dice::of("words"), define(0, &json!({"type": "object", OPEN: true})));
+    let asked = (0..1500).map(|_| {
+        let word = dice.one("0 | 1 | . | - | + | 0x | 0o | 0b |").to_owned();
+        let word = (0..=dice.roll(3)).fold(word, |word, _| word + dice.one(PIECES));
+        format!(
+            "POST {path}?dryRun=All Content-Type=application/yaml show=/v \
+             'apiVersion: lot.example/v1\\nkind: K0\\nmetadata: {{name: a}}\\nv: {{{word} : {word} }}"
+        )
+    });
+    Vec::from_iter([definition, "SETTLE".to_owned()].into_iter().chain(asked)).join("\n")
+}
+
+/// Definitions, and objects that nearly fit them, created or applied: what is pruned, told, filled in and refused.
+pub(super) fn schemas() -> String {
+    let (mut dice, mut made, mut asked) = (Dice::of("schemas"), Vec::new(), Vec::new());
+    for number in 0..60 {
+        let mut schema = json!({"type": "object", "properties": {"spec": part(&mut dice, 3)}});
+        if dice.roll(4) == 0 {
+            schema[OPEN] = true.into();
+        }
+        let (definition, path) = define(number, &schema);
+        made.push(definition);
+        for _ in 0..8 {
+            let spec = near(&mut dice, &schema["properties"]["spec"]);
+            let object =
+                format!("{{apiVersion: lot.example/v1, kind: K{number}, metadata: {{name: a}}, spec: {spec}}}");
+            asked.push(format!("POST {path}?dryRun=All show=/spec {object}"));
+            asked.push(format!("APPLY {path}/a?dryRun=All&fieldManager=m show=/spec {object}"));
+        }
+    }
+    [made.join("\n"), asked.join("\n")].join("\nSETTLE\n")
+}
+
+fn part(dice: &mut Dice, depth: usize) -> Value {
+    let mut schema = match if depth == 0 { dice.roll(3) } else { dice.roll(12) } {
+        0 => return json!({"type": "string", "default": "d"}),
+        1 => json!({"x-kubernetes-int-or-string": true}),
+        2 => json!({OPEN: true}),
+        3 => json!({"type": "object"}),
+        4 => json!({"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string"}}),
+        5 => json!({"type": "array", "items": part(dice, depth - 1)}),
+        6 => json!({"type": "object", "additionalProperties": part(dice, depth - 1)}),
+        7 => json!({"type": "object", "additionalProperties": true, "properties": {"a": part(dice, depth - 1)}}),
+        _ => json!({"type": "object", "properties": {"a": part(dice, depth - 1), "b": part(dice, depth - 1)}}),
+    };
+    match dice.roll(6) {
+        0 if schema.get("type").is_some() => schema[OPEN] = true.into(),
+        1 => schema["nullable"] = true.into(),
+        _ => {}
+    }
+    schema
+}
+
+/// A value of a schema, but for a null or a member `z` here and there.
+fn near(dice: &mut Dice, schema: &Value) -> Value {
+    match schema["type"].as_str() {
+        _ if dice.roll(16) == 0 => Value::Null,
+        Some("array") => (0..dice.roll(3)).map(|_| near(dice, &schema["items"])).collect(),
+        Some("object") => {
+            let named =
+                schema["properties"].as_object().into_iter().flatten().map(|(name, part)| (name.as_str(), part));
+            let others = schema.get("additionalProperties").map(|part| ("m", part));
+            let mut object = json!({});
+            for (name, part) in named.chain(others).chain([("z", &Value::Null)]) {
+                let is_rare_turn = dice.roll(4) == 0;
+                if is_rare_turn == (name == "z") {
+                    object[name] = near(dice, part);
+                }
+            }
+            object
+        }
+        None if schema.get("x-kubernetes-int-or-string").is_none() && dice.roll(2) == 0 => json!({"z": 1}),
+        _ => dice.one("a | b").into(),
+    }
 }
