@@ -112,7 +112,7 @@ fn root() -> PathBuf {
     crate_dir.parent().map_or_else(|| PathBuf::from("."), Path::to_path_buf)
 }
 
-/// Where builds go: shared by all checkouts, because RocksDB takes ten minutes of two cores.
+/// Where builds go: shared by all checkouts, because one from nothing takes most of an hour of two cores.
 fn target_dir() -> PathBuf {
     if let Some(dir) = std::env::var_os("CARGO_TARGET_DIR") {
         return PathBuf::from(dir);
@@ -139,7 +139,10 @@ fn cargo(what: &str, arguments: &[&str]) -> Result<()> {
 /// cargo, for the workspace and its build folder.
 fn cargo_command() -> Command {
     let mut command = builder(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
+    // The compiler in that folder builds RocksDB as a few large units.
+    let mut path = root().join("xtask/unity:").into_os_string();
+    path.push(std::env::var_os("PATH").unwrap_or_default());
+    command.current_dir(root()).env("CARGO_TARGET_DIR", target_dir()).env("PATH", path);
     command
 }
 
