@@ -9,6 +9,7 @@ mod agent;
 mod bcmp;
 mod controllers;
 mod explain;
+mod foreign_flags;
 mod image;
 mod ingress;
 mod join;
@@ -157,7 +158,7 @@ fn read(arguments: Vec<String>) -> Result<(Cli, Vec<String>)> {
         return Ok((cli, Vec::new()));
     }
     let (file, arguments) = store_file::take(arguments)?;
-    let (given, words) = store_flags::sort_out(arguments)?;
+    let (given, words) = store_flags::ETCD.sort_out(arguments)?;
     // To etcd an empty variable is none.
     let unless_empty = |flag: clap::Arg| match flag.get_env().and_then(std::env::var_os) {
         Some(value) if value.is_empty() => flag.env(clap::builder::Resettable::Reset),
@@ -190,10 +191,10 @@ fn by_flags(cli: Cli, mut words: Vec<String>, command: &clap::Command) -> Result
 
 /// What a file of settings says: then flags and variables say nothing, as in etcd.
 fn by_file(file: &std::path::Path, command: clap::Command) -> Result<(Cli, Vec<String>)> {
-    let is_known = |name: &str| store_flags(&command).any(|flag| is_named(flag, name)) || store_flags::is_etcds(name);
+    let is_known = |name: &str| store_flags(&command).any(|flag| is_named(flag, name)) || store_flags::ETCD.has(name);
     let flags = store_file::flags(file, is_known)?;
     let own = ["keelson", "store"].map(str::to_owned).into_iter();
-    let (given, mut words) = store_flags::sort_out(own.chain(flags).collect())?;
+    let (given, mut words) = store_flags::ETCD.sort_out(own.chain(flags).collect())?;
     words.push(format!("settings come from {}: other flags and variables say nothing", file.display()));
     let without_variable = |flag: clap::Arg| flag.env(clap::builder::Resettable::Reset);
     let command = command.mut_subcommand("store", |store| store.mut_args(without_variable));

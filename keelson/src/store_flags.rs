@@ -1,5 +1,4 @@
-//! Flags and variables of etcd that the store doesn't have: some change nothing here and are passed over with a
-//! word, the others are refused by name.
+//! Flags and variables of etcd that the store doesn't have.
 //!
 //! Source: etcd 3.6 `server/etcdmain/help.go`, `server/embed/config.go`.
 
@@ -7,7 +6,11 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 
-/// Tune what isn't there; whoever gives them loses nothing.
+use crate::foreign_flags::{Fate, ForeignFlags};
+
+pub(crate) const ETCD: ForeignFlags =
+    ForeignFlags { here: "the store", idle: IDLE, idle_switches: IDLE_SWITCHES, fixed: FIXED, missing: MISSING };
+
 const IDLE: &[(&str, &str)] = &[
     ("snapshot-count", "the log is cut by its size"),
     ("snapshot-catchup-entries", "the log is cut by its size"),
@@ -93,7 +96,6 @@ const IDLE: &[(&str, &str)] = &[
 /// Flags of the first etcd, which later ones take without a word.
 const FORGOTTEN: &str = "etcd itself has forgotten what it was";
 
-/// Passed over if they say what holds anyway, else refused.
 const FIXED: &[(&str, &[&str], &str)] = &[
     ("pre-vote", &["true"], "elections always ask before they begin"),
     ("enable-v2", &["false"], "there is no v2 API"),
@@ -119,34 +121,27 @@ const FIXED: &[(&str, &[&str], &str)] = &[
     ("debug", &["false"], "say --log-level=debug"),
     ("log-output", &["default"], "say it with --log-outputs"),
     ("log-package-levels", &[""], "say it with --log-level, or KEELSON_LOG"),
+    ("feature-gates", GATES, "nothing here has a gate"),
 ];
 
-const FEATURE_GATES: &str = "feature-gates";
-const GATES_WHY: &str = "nothing here has a gate";
-
-/// etcd's gates, and what holds here of each.
-const GATES: [(&str, &[&str]); 9] = [
-    ("AllAlpha", &["false"]),
-    ("AllBeta", &["false"]),
+/// What holds here of etcd's gates.
+const GATES: &[&str] = &[
+    "",
+    "AllAlpha=false",
+    "AllBeta=false",
     // Every record that is read is checked.
-    ("InitialCorruptCheck", &["true"]),
-    ("CompactHashCheck", &["true", "false"]),
-    ("LeaseCheckpoint", &["true"]),
-    ("LeaseCheckpointPersist", &["true"]),
-    ("SetMemberLocalAddr", &["false"]),
-    ("StopGRPCServiceOnDefrag", &["true", "false"]),
-    ("TxnModeWriteWithSharedBuffer", &["true", "false"]),
+    "InitialCorruptCheck=true",
+    "CompactHashCheck=true",
+    "CompactHashCheck=false",
+    "LeaseCheckpoint=true",
+    "LeaseCheckpointPersist=true",
+    "SetMemberLocalAddr=false",
+    "StopGRPCServiceOnDefrag=true",
+    "StopGRPCServiceOnDefrag=false",
+    "TxnModeWriteWithSharedBuffer=true",
+    "TxnModeWriteWithSharedBuffer=false",
 ];
 
-/// Whether all of some gates say what holds anyway.
-fn gates_hold(gates: &str) -> bool {
-    gates.split(',').filter(|gate| !gate.is_empty()).all(|gate| {
-        let (name, value) = gate.split_once('=').unwrap_or((gate, ""));
-        GATES.iter().any(|(known, same)| *known == name.trim() && same.contains(&value.trim()))
-    })
-}
-
-/// What is asked for isn't there.
 const MISSING: &[(&str, &str)] = &[
     ("wal-dir", "the log lies in --data-dir: mount a disk of its own at DATA-DIR/log"),
     ("discovery", "name the members with --initial-cluster"),
@@ -160,34 +155,6 @@ const MISSING: &[(&str, &str)] = &[
     ("experimental-corrupt-check-time", "compare `etcdctl endpoint hashkv --cluster`"),
 ];
 
-/// What becomes of a flag with a value.
-enum Fate {
-    /// It is the store's own, or nobody's.
-    Kept,
-    Passed(&'static str),
-    Refused(&'static str),
-}
-
-/// Whether etcd has this flag and the store hasn't.
-pub(crate) fn is_etcds(name: &str) -> bool {
-    !matches!(fate(name, ""), Fate::Kept)
-}
-
-fn fate(name: &str, value: &str) -> Fate {
-    let find = |table: &[(&str, &'static str)]| table.iter().find(|(known, _)| *known == name).map(|(_, why)| *why);
-    if let Some(why) = find(IDLE) {
-        return Fate::Passed(why);
-    }
-    if name == FEATURE_GATES {
-        return if gates_hold(value) { Fate::Passed(GATES_WHY) } else { Fate::Refused(GATES_WHY) };
-    }
-    if let Some((_, same, why)) = FIXED.iter().find(|(known, ..)| *known == name) {
-        return if same.contains(&value) { Fate::Passed(why) } else { Fate::Refused(why) };
-    }
-    find(MISSING).map_or(Fate::Kept, Fate::Refused)
-}
-
-/// Flags that change nothing and are etcd's switches.
 const IDLE_SWITCHES: &[&str] = &[
     "enable-pprof",
     "initial-election-tick-advance",
@@ -202,51 +169,20 @@ const IDLE_SWITCHES: &[&str] = &[
     "experimental-peer-skip-client-san-verification",
     "experimental-stop-grpc-service-on-defrag",
     "experimental-txn-mode-write-with-shared-buffer",
+    "cluster-active-size",
+    "cluster-remove-delay",
+    "cluster-sync-interval",
+    "config",
+    "force",
+    "max-result-buffer",
+    "max-retry-attempts",
+    "peer-heartbeat-interval",
+    "peer-election-timeout",
+    "retry-interval",
+    "snapshot",
+    "v",
+    "vv",
 ];
-
-/// Those of the flags that are etcd's switches: `--flag` alone means true.
-fn is_switch(name: &str) -> bool {
-    let fixed = FIXED.iter().find(|(known, ..)| *known == name);
-    fixed.is_some_and(|(_, same, _)| same.iter().any(|value| matches!(*value, "true" | "false")))
-        || IDLE_SWITCHES.contains(&name)
-        || IDLE.contains(&(name, FORGOTTEN))
-}
-
-/// Takes flags out that change nothing here; returns the others, and what to say of those.
-///
-/// # Errors
-/// A flag that asks for what isn't there.
-pub(crate) fn sort_out(arguments: Vec<String>) -> Result<(Vec<String>, Vec<String>)> {
-    let (mut kept, mut words) = (Vec::new(), Vec::new());
-    let mut rest = arguments.into_iter().peekable();
-    while let Some(argument) = rest.next() {
-        let Some(flag) = argument.strip_prefix("--") else {
-            kept.push(argument);
-            continue;
-        };
-        let (name, given) = match flag.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (flag, None),
-        };
-        let is_next = given.is_none() && !is_switch(name);
-        let value = match (given, is_next) {
-            (Some(value), _) => value,
-            (None, true) => rest.peek().cloned().unwrap_or_default(),
-            (None, false) => "true".to_owned(),
-        };
-        match fate(name, &value) {
-            Fate::Kept => kept.push(argument),
-            Fate::Refused(why) => bail!("--{name}={value}: the store doesn't have this: {why}"),
-            Fate::Passed(why) => {
-                if is_next {
-                    rest.next();
-                }
-                words.push(format!("--{name} changes nothing here: {why}"));
-            }
-        }
-    }
-    Ok((kept, words))
-}
 
 /// Looks at the environment as etcd does: what to say of variables that nobody reads.
 ///
@@ -259,7 +195,7 @@ pub(crate) fn look_at(
     let mut words = Vec::new();
     for (variable, value) in variables.filter(|(_, value)| !value.is_empty()) {
         let Some(rest) = variable.strip_prefix("ETCD_").filter(|_| !known.contains(&variable)) else { continue };
-        match fate(&rest.to_lowercase().replace('_', "-"), &value) {
+        match ETCD.fate(&rest.to_lowercase().replace('_', "-"), &value) {
             Fate::Kept => words.push(format!("unrecognized environment variable {variable}={value}")),
             Fate::Refused(why) => bail!("{variable}={value}: the store doesn't have this: {why}"),
             Fate::Passed(why) => words.push(format!("{variable} changes nothing here: {why}")),
@@ -279,7 +215,7 @@ mod tests {
     #[test]
     fn what_changes_nothing_is_passed_over() {
         let given = ["keelson", "store", "--snapshot-count", "10000", "--pre-vote", "--name", "a", "--pre-vote=true"];
-        let (kept, words) = sort_out(owned(&given)).expect("nothing is missing");
+        let (kept, words) = ETCD.sort_out(owned(&given)).expect("nothing is missing");
         assert_eq!(kept, ["keelson", "store", "--name", "a"]);
         assert_eq!(words.len(), 3);
         assert!(words[0].starts_with("--snapshot-count changes nothing here"), "{words:?}");
@@ -288,12 +224,12 @@ mod tests {
     #[test]
     fn what_is_missing_is_refused_by_name() {
         for flag in ["--wal-dir=/w", "--pre-vote=false", "--enable-v2", "--unsafe-no-fsync", "--discovery=x"] {
-            let refused = sort_out(owned(&["keelson", "store", flag])).expect_err("refused");
+            let refused = ETCD.sort_out(owned(&["keelson", "store", flag])).expect_err("refused");
             let name = flag.split('=').next().unwrap_or_default();
             assert!(refused.to_string().starts_with(name), "{refused}");
         }
         // Nobody's flag is left to be refused with the store's own.
-        assert_eq!(sort_out(owned(&["keelson", "store", "--nonsense"])).expect("left").0.len(), 3);
+        assert_eq!(ETCD.sort_out(owned(&["keelson", "store", "--nonsense"])).expect("left").0.len(), 3);
     }
 
     #[test]
@@ -310,8 +246,7 @@ mod tests {
     /// A flag stands in one table.
     #[test]
     fn tables_do_not_overlap() {
-        let names = IDLE.iter().chain(MISSING).map(|(name, _)| *name).chain(FIXED.iter().map(|(name, ..)| *name));
-        let all: Vec<&str> = names.collect();
+        let all: Vec<&str> = ETCD.names().collect();
         assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), all.len());
     }
 
@@ -435,21 +370,16 @@ mod tests {
             [OF_3_4, OF_3_5, OF_3_6, OF_ALL].into_iter().flat_map(str::split_whitespace).collect();
         assert!(all.len() > 140, "{}", all.len());
         for name in &all {
-            let places = [works(name), is_etcds(name), elsewhere.contains(name)];
+            let places = [works(name), ETCD.has(name), elsewhere.contains(name)];
             assert_eq!(places.into_iter().filter(|is_there| *is_there).count(), 1, "--{name}: {places:?}");
         }
-        let tables = IDLE.iter().chain(MISSING).map(|(name, _)| *name).chain(FIXED.iter().map(|(name, ..)| *name));
-        let not_etcds: Vec<&str> = tables.filter(|name| !all.contains(name)).collect();
-        assert_eq!(not_etcds, OF_OTHERS, "no version of etcd has these");
+        assert_eq!(ETCD.names().find(|name| !all.contains(name)), None, "no version of etcd has it");
     }
-
-    /// Flags of versions before 3.6.0 and after it.
-    const OF_OTHERS: [&str; 0] = [];
 
     #[test]
     fn switches_take_no_value_behind_them() {
         let given = ["keelson", "store", "--experimental-compact-hash-check-enabled", "--force", "--name", "a"];
-        let (kept, words) = sort_out(owned(&given)).expect("nothing is missing");
+        let (kept, words) = ETCD.sort_out(owned(&given)).expect("nothing is missing");
         assert_eq!((kept.as_slice(), words.len()), (owned(&["keelson", "store", "--name", "a"]).as_slice(), 2));
         assert!(IDLE_SWITCHES.iter().all(|name| IDLE.iter().any(|(known, _)| known == name)));
     }
@@ -466,7 +396,7 @@ mod tests {
             ("Nonsense=true", false),
             ("AllAlpha", false),
         ] {
-            assert_eq!(gates_hold(gates), holds, "{gates}");
+            assert_eq!(matches!(ETCD.fate("feature-gates", gates), Fate::Passed(_)), holds, "{gates}");
         }
     }
 }
