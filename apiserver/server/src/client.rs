@@ -36,6 +36,9 @@ use crate::{bootstrap, compact, connections, metrics};
 
 /// How long the store may take to answer for the first time.
 const STORE_WAIT: Duration = Duration::from_secs(60);
+/// Where kube-apiserver, and where this server, keeps a namespace that no cluster is without.
+const THEIR_NAMESPACE: &str = "/registry/namespaces/kube-system";
+const OWN_NAMESPACE: &str = "/registry/core/namespaces/kube-system";
 
 /// Why an apiserver didn't start.
 #[derive(Debug, thiserror::Error)]
@@ -63,6 +66,12 @@ pub enum StartError {
     /// The store doesn't answer.
     #[error("{0}")]
     Store(String),
+    /// The store holds another's cluster.
+    #[error(
+        "the store holds a cluster of kube-apiserver's ({THEIR_NAMESPACE}), whose keys this server doesn't read: nodes would be told \
+         that they have no pods. Give it a store of its own, and apply the objects there"
+    )]
+    Foreign,
     /// The store takes writes, and doesn't tell of them.
     #[error(
         "the store's watch hasn't told of this server's writes within {STORE_WAIT:?}; see that nothing between them holds streams back"
@@ -109,6 +118,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let audit = config.audit.as_ref().map(Audit::open).transpose()?;
     let storage = Storage::connect(&config.store, vault).await.map_err(|e| StartError::Store(e.to_string()))?;
     let revision = first_revision(&storage).await?;
+    check_layout(&storage).await?;
     // The hub's watch stays where it begins.
     storage.settle().await;
     let hub = Hub::new(revision, config.cache_bytes_max);
@@ -174,12 +184,21 @@ async fn first_revision(storage: &Storage) -> Result<i64, StartError> {
         match storage.revision().await {
             Ok(revision) => return Ok(revision),
             Err(StorageError::Unavailable(why)) if tokio::time::Instant::now() < deadline => {
-                tracing::debug!(why, "waiting for the store");
+                tracing::warn!(why, "waiting for the store");
             }
             Err(error) => return Err(StartError::Store(error.to_string())),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
+
+/// Refuses to begin an empty cluster beside kube-apiserver's, before anything is written or compacted.
+async fn check_layout(storage: &Storage) -> Result<(), StartError> {
+    let has = async |key| storage.get(key).await.map_err(|error| StartError::Store(error.to_string()));
+    if has(OWN_NAMESPACE).await?.is_none() && has(THEIR_NAMESPACE).await?.is_some() {
+        return Err(StartError::Foreign);
+    }
+    Ok(())
 }
 
 impl Apiserver {

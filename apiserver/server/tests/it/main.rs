@@ -25,6 +25,7 @@ mod kms;
 mod kubectl;
 mod logs;
 mod metrics;
+mod modes;
 mod outages;
 mod outside;
 #[path = "../../../../store/server/tests/it/ports.rs"]
