@@ -209,7 +209,7 @@ fn connections_max(asked: u32) -> Result<usize> {
 fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
     let kubelet = match (&args.kubelet_cert_file, &args.kubelet_key_file) {
         (Some(cert), Some(key)) => {
-            Some(KubeletClient { cert: cert.clone(), key: key.clone(), ca: args.client_ca_file.clone() })
+            Some(KubeletClient { cert: cert.clone(), key: key.clone(), ca: Some(args.client_ca_file.clone()) })
         }
         _ => None,
     };
@@ -218,7 +218,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         advertise: args.advertise_address,
         tls_cert: args.tls_cert_file.clone(),
         tls_key: args.tls_key_file.clone(),
-        client_ca: args.client_ca_file.clone(),
+        client_ca: Some(args.client_ca_file.clone()),
         authentication: args.authentication.settings(),
         authorization_webhook: webhook(
             args.authorization_webhook_config_file.as_ref(),
@@ -234,7 +234,11 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
             .chain((!args.authentication.has_account_tokens()).then_some(Plugin::ServiceAccount))
             .collect(),
         admission: args.admission_control_config_file.clone(),
+        allows_privileged: true,
         kubelet,
+        node_address_types: ["InternalIP", "Hostname", "InternalDNS", "ExternalIP", "ExternalDNS"]
+            .map(str::to_owned)
+            .into(),
         proxy_client: args.proxy_client_cert_file.clone().zip(args.proxy_client_key_file.clone()),
         store,
         scheduler: None,

@@ -17,6 +17,7 @@ pub mod params;
 pub mod pod_security;
 pub mod policy;
 pub mod priority;
+pub mod privileged;
 pub mod quota;
 pub mod resize;
 pub mod runtime_class;
@@ -148,6 +149,12 @@ const PLUGINS: [(&str, Plugin); 24] = [
     ("ValidatingAdmissionWebhook", Plugin::ValidatingAdmissionWebhook),
 ];
 
+impl Plugin {
+    /// The names of the others that are here.
+    pub const ALWAYS_ON: [&str; 4] =
+        ["NamespaceLifecycle", "CertificateApproval", "CertificateSigning", "ClusterTrustBundleAttest"];
+}
+
 impl FromStr for Plugin {
     type Err = String;
 
@@ -155,7 +162,7 @@ impl FromStr for Plugin {
         let found = PLUGINS.iter().find(|(known, _)| *known == name);
         found.map(|(_, plugin)| *plugin).ok_or_else(|| {
             let all = PLUGINS.map(|(known, _)| known).join(", ");
-            format!("{name:?} is no admission plugin that can be switched off; there are {all}")
+            format!("{name:?} is no admission plugin that can be switched on or off; there are {all}")
         })
     }
 }

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use tokio::sync::SetOnce;
 
 use crate::app::App;
+use crate::config::Authorization;
 use crate::follow::{Follower, Seen};
 use crate::large;
 use crate::remote::Remote;
@@ -34,8 +35,8 @@ const RELATIONS_WAIT: Duration = Duration::from_secs(30);
 /// Roles, and what nodes' pods need.
 pub(crate) struct Access {
     policy: Arc<RwLock<Policy>>,
-    /// They take all pods to know, which only nodes wait for.
-    relations: Arc<SetOnce<Arc<RwLock<Relations>>>>,
+    /// They take all pods to know, which only nodes wait for. `None`: nodes have their roles alone.
+    relations: Option<Arc<SetOnce<Arc<RwLock<Relations>>>>>,
     /// Somebody outside, who is asked last.
     outside: Option<Remote>,
 }
@@ -61,8 +62,15 @@ fn take_need(relations: &mut Relations, seen: &Seen<'_>) {
 }
 
 impl Access {
-    /// Reads the roles, and begins to read what nodes' pods need; both are kept up to date from then on.
-    pub(crate) async fn new(follower: Follower, outside: Option<Remote>) -> Result<Self, StorageError> {
+    /// Reads the roles, and begins to read what nodes' pods need; both are kept up to date from then on. `None` if nobody decides.
+    pub(crate) async fn new(
+        mode: Authorization,
+        follower: Follower,
+        outside: Option<Remote>,
+    ) -> Result<Option<Self>, StorageError> {
+        if mode == Authorization::AlwaysAllow {
+            return Ok(None);
+        }
         let roles = ["clusterroles", "clusterrolebindings", "roles", "rolebindings"].map(|name| (RBAC, name));
         let policy = follower.clone().follow(kinds(&roles), take_role).await?;
         let related = [
@@ -73,8 +81,8 @@ impl Access {
         ];
         let mut related = kinds(&related);
         related.extend(resources::find("certificates.k8s.io", "v1beta1", "podcertificaterequests"));
-        let relations = follower.follow_later(related, take_need);
-        Ok(Self { policy, relations, outside })
+        let relations = (mode == Authorization::NodeAndRoles).then(|| follower.follow_later(related, take_need));
+        Ok(Some(Self { policy, relations, outside }))
     }
 
     /// Why a user may do this, or why not; either may be empty.
@@ -83,8 +91,8 @@ impl Access {
             return Ok(String::new());
         }
         let mut why_not = String::new();
-        if let Some(node) = node::name_of(user) {
-            match self.relations.get().map(|relations| relations.read().allows(node, wanted)) {
+        if let Some((node, relations)) = node::name_of(user).zip(self.relations.as_ref()) {
+            match relations.get().map(|relations| relations.read().allows(node, wanted)) {
                 Some(Ok(())) => return Ok(String::new()),
                 Some(Err(why)) => why_not = why,
                 None => why_not = "what the pods of nodes need has not been read yet".to_owned(),
@@ -101,11 +109,12 @@ impl Access {
     /// As [`Access::judge`], but refuses no node for what hasn't been read yet.
     async fn judge_informed(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, String> {
         let judged = self.judge(user, wanted);
-        if judged.is_ok() || node::name_of(user).is_none() || self.relations.initialized() {
+        let may_be_early = judged.is_err() && node::name_of(user).is_some();
+        let Some(unread) = self.relations.as_ref().filter(|relations| may_be_early && !relations.initialized()) else {
             return judged;
-        }
+        };
         // If it takes too long, the refusal says so.
-        let _ = tokio::time::timeout(RELATIONS_WAIT, self.relations.wait()).await;
+        let _ = tokio::time::timeout(RELATIONS_WAIT, unread.wait()).await;
         self.judge(user, wanted)
     }
 

@@ -14,7 +14,7 @@ use api::status::Status;
 use apiserver_core::admission::pod_security::PodSecurity;
 use apiserver_core::admission::{
     Plugin, check_admin_access, check_growth, configuration, default_class, limit_ranger, node_restriction, priority,
-    protect, taint,
+    privileged, protect, taint,
 };
 use apiserver_core::authorization::node;
 use apiserver_core::lifecycle;
@@ -216,6 +216,9 @@ impl<'a> Admission<'a> {
             call.warn(kinds::warnings::of_status(target.resource, new));
         }
         call.warn(target.custom.iter().flat_map(|custom| custom.warnings(old, new)));
+        if !app.config.allows_privileged {
+            privileged::check(target.resource, old, new)?;
+        }
         entitled::check(app, call, target, old, new).await?;
         definitions::check_room(app, target.resource, old, new)?;
         match restricted(app, &call.user) {

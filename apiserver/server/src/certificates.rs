@@ -20,7 +20,7 @@ use transport::tls::{self, Authorities, Clients, Role, TlsError, Trust};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::app::{App, unix_now};
-use crate::config::Config;
+use crate::config::{Config, KubeletClient};
 use crate::{authn, front_proxy};
 
 /// Between looks at the files.
@@ -76,9 +76,11 @@ struct Verdict {
 impl Contents {
     /// To be read before the files are used: what changes in between is then seen as a change.
     pub(crate) async fn read(config: &Config) -> Self {
-        let mut files: Vec<&PathBuf> = vec![&config.tls_cert, &config.tls_key, &config.client_ca];
+        let mut files: Vec<&PathBuf> = vec![&config.tls_cert, &config.tls_key];
+        files.extend(&config.client_ca);
         files.extend(config.authentication.front_proxy.iter().map(|proxy| &proxy.ca));
-        files.extend(config.kubelet.iter().flat_map(|client| [&client.cert, &client.key, &client.ca]));
+        files
+            .extend(config.kubelet.iter().flat_map(|client| [&client.cert, &client.key].into_iter().chain(&client.ca)));
         let mut contents = Vec::with_capacity(files.len());
         for file in files {
             contents.push(tokio::fs::read(file).await.ok());
@@ -89,7 +91,7 @@ impl Contents {
 
 impl Reading {
     fn of(config: &Config) -> Result<Arc<Self>, TlsError> {
-        let clients = Authorities::read(&config.client_ca)?;
+        let clients = config.client_ca.as_deref().map(Authorities::read).transpose()?.unwrap_or_default();
         let proxy = config.authentication.front_proxy.as_ref();
         let proxies = proxy.map(|proxy| Authorities::read(&proxy.ca)).transpose()?.unwrap_or_default();
         // Source: kubernetes#131411.
@@ -98,11 +100,14 @@ impl Reading {
             return Err(TlsError::Settings(why.to_owned()));
         }
         let server = tls::server(Clients::unjudged(&[&clients, &proxies]), (&config.tls_cert, &config.tls_key))?;
-        let kubelet =
-            config.kubelet.as_ref().map(|it| tls::client(Trust::of_file(Some(&it.ca))?, Some((&it.cert, &it.key))));
-        let kubelet = kubelet.transpose()?;
+        let kubelet = config.kubelet.as_ref().map(towards_nodes).transpose()?;
         Ok(Arc::new(Self { server, kubelet, clients, proxies }))
     }
+}
+
+fn towards_nodes(KubeletClient { cert, key, ca }: &KubeletClient) -> Result<Arc<ClientConfig>, TlsError> {
+    let trust = if ca.is_some() { Trust::of_file(ca.as_deref())? } else { Trust::Anyone };
+    tls::client(trust, Some((cert, key)))
 }
 
 impl Certificates {

@@ -19,7 +19,7 @@ use crate::app::{App, Gate};
 use crate::audit::Audit;
 use crate::authn::StaticTokens;
 use crate::certificates::{self, Certificates, Contents};
-use crate::config::{Authentication, Authorization, Config, ConfigError, Providers};
+use crate::config::{Authentication, Config, ConfigError, Providers};
 use crate::definitions::{self, Definitions};
 use crate::follow::Follower;
 use crate::http::{self, BoxError};
@@ -127,10 +127,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     tokio::spawn(compact::run(storage.clone(), hub.clone(), config.compact_every, shutdown.clone()));
     let follower = Follower::new(storage.clone(), hub.clone(), ended.clone());
     let unread = |error: StorageError| StartError::Store(error.to_string());
-    let access = match config.authorization {
-        Authorization::AlwaysAllow => None,
-        Authorization::NodeAndRoles => Some(Access::new(follower.clone(), outside).await.map_err(unread)?),
-    };
+    let access = Access::new(config.authorization, follower.clone(), outside).await.map_err(unread)?;
     let definitions = Definitions::follow(follower.clone()).await.map_err(unread)?;
     let aggregation = Aggregation::follow(follower.clone()).await.map_err(unread)?;
     let seats = Seats::follow(config.requests_max, follower.clone()).await.map_err(unread)?;

@@ -27,8 +27,8 @@ pub struct Config {
     pub tls_cert: PathBuf,
     /// Serving key, PEM.
     pub tls_key: PathBuf,
-    /// CA that signs client certificates, PEM.
-    pub client_ca: PathBuf,
+    /// CA that signs client certificates, PEM; `None`: no certificate proves a user.
+    pub client_ca: Option<PathBuf>,
     /// How users prove who they are, other than by client certificates.
     pub authentication: Authentication,
     /// Who may do what.
@@ -39,10 +39,14 @@ pub struct Config {
     pub runtime_config: RuntimeConfig,
     /// Admission plugins that are off.
     pub plugins_off: BTreeSet<Plugin>,
+    /// Whether a container may be privileged at all.
+    pub allows_privileged: bool,
     /// An `AdmissionConfiguration`, which says what Pod Security demands of namespaces without labels, and what webhooks are shown.
     pub admission: Option<PathBuf>,
     /// Client certificate and key shown to node agents, and the CA their certificates are checked with; PEM.
     pub kubelet: Option<KubeletClient>,
+    /// The types of a node's addresses, such as `InternalIP`: it is dialled at the first that it has.
+    pub node_address_types: Vec<String>,
     /// Client certificate and key shown to other servers behind this one, PEM.
     pub proxy_client: Option<(PathBuf, PathBuf)>,
     /// The etcd v3 store.
@@ -96,6 +100,9 @@ pub struct Authentication {
     pub webhook: Option<Webhook>,
     /// Proxies that say in headers who is asking.
     pub front_proxy: Option<FrontProxy>,
+    /// Whether who has no credentials is `system:anonymous`; `None`: for health and the version. A file of providers may say
+    /// where he is, unless this refuses him.
+    pub anonymous: Option<bool>,
 }
 
 /// Where it is said which providers of identities are believed.
@@ -174,6 +181,8 @@ pub struct AuditLog {
 pub enum Authorization {
     /// Nobody: whoever is known may do everything.
     AlwaysAllow,
+    /// Roles, for nodes too.
+    Roles,
     /// Roles, and for nodes what their pods need.
     NodeAndRoles,
 }
@@ -219,8 +228,8 @@ pub struct KubeletClient {
     pub cert: PathBuf,
     /// Its key, PEM.
     pub key: PathBuf,
-    /// CA of node agents' certificates, PEM.
-    pub ca: PathBuf,
+    /// CA of node agents' certificates, PEM; `None`: any certificate is believed.
+    pub ca: Option<PathBuf>,
 }
 
 /// Where the store is.

@@ -153,16 +153,16 @@ pub(crate) async fn agent_of(app: &App, node_name: &str) -> Result<Agent, Status
         .ok_or_else(|| Status::internal("the schema has no nodes".to_owned()))?;
     let node = app.storage.get(&storage_form::key(nodes, "", node_name)).await.map_err(storage_status)?;
     let node = node.ok_or_else(|| Status::not_found("", "nodes", node_name))?;
-    agent(&stored::decode(&node.value, node.revision).map_err(|e| Status::internal(e.to_string()))?)
+    agent(app, &stored::decode(&node.value, node.revision).map_err(|e| Status::internal(e.to_string()))?)
 }
 
 /// Where the agent of a node answers.
-pub(crate) fn agent(node: &Value) -> Result<Agent, Status> {
+pub(crate) fn agent(app: &App, node: &Value) -> Result<Agent, Status> {
     let address = |ty: &str| {
         let addresses = meta::items(node, "/status/addresses");
         addresses.iter().find(|a| meta::text(a, "/type") == ty).map(|a| meta::text(a, "/address").to_owned())
     };
-    let host = ["InternalIP", "Hostname", "InternalDNS", "ExternalIP", "ExternalDNS"].into_iter().find_map(address);
+    let host = app.config.node_address_types.iter().find_map(|ty| address(ty));
     let host = host.ok_or_else(|| Status::internal(format!("node {} has no address", meta::name(node))))?;
     let port = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
     let port = port.and_then(|p| u16::try_from(p).ok()).filter(|p| *p != 0).unwrap_or(10250);

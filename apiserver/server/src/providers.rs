@@ -25,6 +25,8 @@ const ALGORITHMS: [&str; 9] = ["RS256", "RS384", "RS512", "ES256", "ES384", "ES5
 #[derive(Default)]
 pub(crate) struct Believed {
     now: RwLock<Arc<Reading>>,
+    /// As [`Authentication::anonymous`].
+    anonymous: Option<bool>,
     /// The second in which the log last said why a token was refused: anybody can make it say so.
     told_at: AtomicI64,
 }
@@ -38,7 +40,7 @@ struct Reading {
 
 impl Believed {
     pub(crate) fn read(settings: &Authentication) -> Result<Self, ConfigError> {
-        let believed = Self::default();
+        let believed = Self { anonymous: settings.anonymous, ..Self::default() };
         match &settings.providers {
             None => {}
             Some(Providers::File(file)) => believed.take_file(file, read_yaml(SETTING, file)?, settings)?,
@@ -86,7 +88,10 @@ impl Believed {
 
     /// Whether somebody without credentials is let in at a path; `None` if nothing was said of him.
     pub(crate) fn takes_strangers(&self, path: &str) -> Option<bool> {
-        self.now.read().anonymous.as_ref().map(|anonymous| anonymous.is_taken_at(path))
+        if self.anonymous == Some(false) {
+            return Some(false);
+        }
+        self.now.read().anonymous.as_ref().map(|anonymous| anonymous.is_taken_at(path)).or(self.anonymous)
     }
 }
 

@@ -94,7 +94,7 @@ async fn ask(app: &Arc<App>, mut names: Vec<String>) -> Result<HashMap<String, P
     let looks = names.into_iter().map(|name| async move {
         let found = app.storage.get(&Target::of(nodes, "", &name).key()).await.ok()??;
         let node = read::decode(nodes, &found).ok().filter(|node| !is_silent(node))?;
-        let agent = kubelet::agent(&node).ok()?;
+        let agent = kubelet::agent(app, &node).ok()?;
         let known = app.looks.0.lock().get(&name).cloned();
         let first = match known.filter(|(at, _)| (APART.0..APART.1).contains(&at.elapsed())) {
             Some(known) => known,

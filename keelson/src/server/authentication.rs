@@ -131,6 +131,7 @@ impl AuthenticationArgs {
     /// What they say together.
     pub(crate) fn settings(&self) -> Authentication {
         Authentication {
+            anonymous: None,
             token_file: self.token_auth_file.clone(),
             account_tokens: self.service_account_signing_key_file.clone().map(|signing_key| AccountTokens {
                 signing_key,

@@ -19,7 +19,10 @@ const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
 pub(super) async fn publish(app: &Arc<App>) -> Result<(), Status> {
-    let mut own = vec![("client-ca-file", read(&app.config.client_ca).await?)];
+    let mut own = Vec::new();
+    if let Some(ca) = &app.config.client_ca {
+        own.push(("client-ca-file", read(ca).await?));
+    }
     if let Some(proxy) = &app.config.authentication.front_proxy {
         own.extend([
             ("requestheader-client-ca-file", read(&proxy.ca).await?),
@@ -28,6 +31,9 @@ pub(super) async fn publish(app: &Arc<App>) -> Result<(), Status> {
             ("requestheader-group-headers", json!(proxy.group_headers).to_string()),
             ("requestheader-extra-headers-prefix", json!(proxy.extra_prefixes).to_string()),
         ]);
+    }
+    if own.is_empty() {
+        return Ok(());
     }
     let add_own = |map: &mut Value| {
         let mut data: Map<String, Value> = map["data"].as_object().cloned().unwrap_or_default();

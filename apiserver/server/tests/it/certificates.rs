@@ -177,8 +177,8 @@ fn a_connection_does_not_outlast_its_certificate() {
 #[test]
 fn authorities_come_and_go_and_the_servers_certificate_is_renewed_while_it_runs() {
     let cluster = Cluster::told(&[], |config, place| {
-        config.client_ca = place("clients.crt");
-        std::fs::copy(place("ca.crt"), &config.client_ca).expect("copied");
+        config.client_ca = Some(place("clients.crt"));
+        std::fs::copy(place("ca.crt"), place("clients.crt")).expect("copied");
     });
     authority(cluster.dir.path(), "next");
     let (mut old, mut next) = (connect(&cluster, "admin"), connect(&cluster, "next"));

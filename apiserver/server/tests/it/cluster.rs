@@ -156,7 +156,7 @@ impl Cluster {
             advertise: Ipv4Addr::LOCALHOST.into(),
             tls_cert: path("server.crt"),
             tls_key: path("server.key"),
-            client_ca: path("ca.crt"),
+            client_ca: Some(path("ca.crt")),
             authentication: Authentication {
                 token_file: Some(path("tokens")),
                 account_tokens: Some(AccountTokens {
@@ -175,8 +175,10 @@ impl Cluster {
             // No controller makes the accounts that pods would need, nor looks after nodes.
             runtime_config: Default::default(),
             plugins_off: [Plugin::ServiceAccount, Plugin::TaintNodesByCondition].into(),
+            allows_privileged: true,
             admission: None,
             kubelet: None,
+            node_address_types: ["InternalIP", "Hostname", "InternalDNS", "ExternalIP"].map(str::to_owned).into(),
             proxy_client: None,
             store: StoreConfig::Remote { endpoints: vec![endpoint], tls: None },
             scheduler: None,

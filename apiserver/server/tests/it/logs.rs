@@ -13,10 +13,10 @@ use crate::wire::post;
 const LOG: &str = "/api/v1/namespaces/default/pods/p/log";
 
 /// The server believes nodes by the CA of this file. The node refuses with the code that `tailLines` names, if that is one.
-fn with_a_node(ca: &str) -> Cluster {
+fn with_a_node(ca: Option<&str>) -> Cluster {
     let cluster = Cluster::told(&[], |config, place| {
         authority(&place(""), "other");
-        config.kubelet = Some(KubeletClient { cert: place("admin.crt"), key: place("admin.key"), ca: place(ca) });
+        config.kubelet = Some(KubeletClient { cert: place("admin.crt"), key: place("admin.key"), ca: ca.map(place) });
     });
     let address = outside::serve(cluster.dir.path(), |asked, _| {
         match asked.uri.query().and_then(|query| query.strip_prefix("tailLines=")?.parse::<u16>().ok()) {
@@ -34,7 +34,7 @@ fn with_a_node(ca: &str) -> Cluster {
 
 #[test]
 fn a_node_is_asked_what_was_understood_and_gives_text_alone() {
-    let cluster = with_a_node("ca.crt");
+    let cluster = with_a_node(Some("ca.crt"));
     let (admin, head) = (Caller::with_certificate(&cluster, "admin"), cluster.dir.path().join("head"));
     let query = "follow=1&previous=0&junk=1&limitBytes=7&sinceTime=2020-01-01T01:00:00%2B01:00";
     let uri = "/containerLogs/default/p/c?follow=true&limitBytes=7&sinceTime=2020-01-01T00%3A00%3A00Z";
@@ -53,16 +53,26 @@ fn a_node_is_asked_what_was_understood_and_gives_text_alone() {
 
 #[test]
 fn a_node_that_is_not_believed_gives_its_log_to_who_says_so_and_to_no_other() {
-    let cluster = with_a_node("other-ca.crt");
+    let cluster = with_a_node(Some("other-ca.crt"));
     let ask = |query: &str| Caller::with_certificate(&cluster, "admin").get(&format!("{LOG}?{query}")).0;
     assert_eq!(["", "insecureSkipTLSVerifyBackend=true", ""].map(ask), [500, 200, 500]);
+}
+
+#[test]
+fn without_a_ca_any_node_is_believed_at_the_address_that_is_preferred() {
+    let mut cluster = with_a_node(None);
+    let ask = |cluster: &Cluster| Caller::with_certificate(cluster, "admin").get(LOG);
+    assert_eq!(ask(&cluster).0, 200);
+    cluster.config.node_address_types = vec!["InternalIP".to_owned()];
+    cluster.restart();
+    assert_eq!(ask(&cluster).1["message"], "Internal error occurred: node n has no address");
 }
 
 /// Else each few nodes would take a second, and thousands longer than a request may.
 #[test]
 fn all_nodes_are_asked_what_they_use_before_any_is_asked_again() {
     const NODES: i64 = 40;
-    let (cluster, asked) = (with_a_node("ca.crt"), AtomicI64::new(0));
+    let (cluster, asked) = (with_a_node(Some("ca.crt")), AtomicI64::new(0));
     let address = outside::serve(cluster.dir.path(), move |_, _| {
         let before = asked.fetch_add(1, Ordering::Relaxed);
         let time = jiff::Timestamp::from_second(before).expect("a time").to_string();

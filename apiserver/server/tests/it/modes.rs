@@ -1,10 +1,60 @@
 //! What kube-apiserver is often told otherwise than Keelson's own clusters are, and a store that it has left.
 
-use apiserver_server::{StartError, start};
+use apiserver_server::{Authorization, Providers, StartError, start};
 use etcd_client::{DeleteOptions, GetOptions};
+use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::Caller;
 use crate::cluster::Cluster;
+use crate::wire::post;
+
+#[test]
+fn by_roles_alone_a_node_may_do_nothing_of_its_own() {
+    let mut cluster = Cluster::start();
+    let own_pods = "/api/v1/pods?fieldSelector=spec.nodeName%3Dn1";
+    assert_eq!(Caller::with_certificate(&cluster, "node").get(own_pods).0, 200);
+    cluster.config.authorization = Authorization::Roles;
+    cluster.restart();
+    let node = Caller::with_certificate(&cluster, "node");
+    assert_eq!([own_pods, "/api"].map(|path| node.get(path).0), [403, 200]);
+}
+
+#[test]
+fn a_file_may_keep_strangers_out_and_lets_none_in_against_the_flag() {
+    let said = "{kind: AuthenticationConfiguration, anonymous: {enabled: true, conditions: [{path: /livez}]}}";
+    let mut cluster = Cluster::told(&[("users", said)], |_, _| {});
+    let file = Some(Providers::File(cluster.dir.path().join("users")));
+    for (anonymous, providers, codes) in
+        [(true, None, [200, 403]), (true, file.clone(), [200, 401]), (false, file, [401, 401])]
+    {
+        (cluster.config.authentication.anonymous, cluster.config.authentication.providers) =
+            (Some(anonymous), providers);
+        cluster.restart();
+        assert_eq!(["/livez", "/api"].map(|path| Caller::stranger(&cluster).get(path).0), codes);
+    }
+}
+
+#[test]
+fn without_a_ca_no_certificate_proves_anybody() {
+    let cluster = Cluster::told(&[], |config, _| {
+        (config.client_ca, config.authorization) = (None, Authorization::AlwaysAllow);
+    });
+    assert_eq!(Caller::with_certificate(&cluster, "admin").get("/api").0, 401);
+    let (alice, told) = (Caller::with_token(&cluster, "s3cret"), "extension-apiserver-authentication");
+    assert_eq!(alice.get(&format!("/api/v1/namespaces/kube-system/configmaps/{told}")).0, 404);
+}
+
+#[test]
+fn a_cluster_may_have_no_privileged_containers() {
+    let cluster = Cluster::told(&[], |config, _| config.allows_privileged = false);
+    let code = |privileged: bool| {
+        let container = json!({"name": "c", "image": "i", "securityContext": {"privileged": privileged}});
+        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [container]}});
+        post(&cluster, "/api/v1/namespaces/default/pods", &pod).0
+    };
+    assert_eq!([true, false].map(code), [422, 201]);
+}
 
 /// Its nodes would find no pods here, and end all that they run.
 #[test]

@@ -171,7 +171,7 @@ fn a_server_renews_its_lease_and_deletes_those_of_servers_long_gone() {
 fn servers_with_different_authorities_tell_of_all_and_come_to_rest() {
     let cluster = diligent();
     authority(cluster.dir.path(), "next");
-    let _other = Other::start(&cluster, 2, |config| config.client_ca = cluster.dir.path().join("next-ca.crt"));
+    let _other = Other::start(&cluster, 2, |config| config.client_ca = Some(cluster.dir.path().join("next-ca.crt")));
     let first = get(&cluster, TRUST);
     let files =
         ["ca.crt", "next-ca.crt"].map(|file| std::fs::read_to_string(cluster.dir.path().join(file)).expect(file));
