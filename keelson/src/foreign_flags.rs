@@ -3,6 +3,15 @@
 
 use anyhow::{Result, bail};
 
+/// A switch's value, as Go spells them. Source: `strconv.ParseBool`.
+pub(crate) fn switch(text: &str) -> Result<bool, String> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
+        _ => Err("a switch is true or false".to_owned()),
+    }
+}
+
 /// Those of one program, each with its reason.
 pub(crate) struct ForeignFlags {
     /// Who hasn't them.
@@ -40,7 +49,8 @@ impl ForeignFlags {
             return Fate::Passed(why);
         }
         if let Some((_, same, why)) = self.fixed.iter().find(|(known, ..)| *known == name) {
-            let holds = value.split(',').all(|part| same.contains(&part.trim()));
+            let is_on = switch(value).ok().filter(|_| self.is_switch(name)).map(|is_on| is_on.to_string());
+            let holds = is_on.as_deref().unwrap_or(value).split(',').all(|part| same.contains(&part.trim()));
             return if holds { Fate::Passed(why) } else { Fate::Refused(why) };
         }
         find(self.missing).map_or(Fate::Kept, Fate::Refused)

@@ -1,6 +1,6 @@
 //! The one binary: arguments, roles, supervision.
 //!
-//! Run under the name `etcd` it is the store, so that it can stand where etcd stood.
+//! Run under the name `etcd` it is the store, and as `kube-apiserver` the apiserver, so that it can stand where these stood.
 
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic where `terminal` goes on")]
 
@@ -138,25 +138,31 @@ fn main() -> ExitCode {
 fn arguments() -> Result<Vec<String>> {
     let text = |word: OsString| word.into_string().map_err(|word| anyhow!("the argument {word:?} isn't UTF-8"));
     let mut arguments = std::env::args_os().map(text).collect::<Result<Vec<_>>>()?;
-    let called = arguments.first().map(PathBuf::from);
-    let called = called.as_deref().and_then(|p| p.file_name()).and_then(|n| n.to_str());
-    if called == Some("etcd") {
+    if is_called(&arguments, "etcd") {
         arguments.insert(1, "store".to_owned());
+    } else if is_called(&arguments, server::stand_in::NAME) {
+        arguments.insert(1, "server".to_owned());
     }
     Ok(store_args::go_flags(arguments))
 }
 
-/// Reads the arguments; what to say of those that the store passes over.
+fn is_called(arguments: &[String], name: &str) -> bool {
+    arguments.first().is_some_and(|program| std::path::Path::new(program).ends_with(name))
+}
+
+/// Reads the arguments; what to say of those that are passed over.
 fn read(arguments: Vec<String>) -> Result<(Cli, Vec<String>)> {
-    if arguments.get(1).map(String::as_str) != Some("store") {
-        let mut command = Cli::command();
-        let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
-        let mut cli = Cli::from_arg_matches(&matches)?;
-        if let (Command::Server(args), Some((name, own))) = (&mut cli.command, matches.subcommand()) {
-            command.find_subcommand(name).into_iter().for_each(|server| args.keep_flags(server, own));
+    match arguments.get(1).map(String::as_str) {
+        Some("store") => read_store(arguments),
+        Some("server") => {
+            let (args, words) = server::read_flags(Cli::command(), arguments)?;
+            Ok((Cli { command: Command::Server(Box::new(args)) }, words))
         }
-        return Ok((cli, Vec::new()));
+        _ => Ok((Cli::parse_from(arguments), Vec::new())),
     }
+}
+
+fn read_store(arguments: Vec<String>) -> Result<(Cli, Vec<String>)> {
     let (file, arguments) = store_file::take(arguments)?;
     let (given, words) = store_flags::ETCD.sort_out(arguments)?;
     // To etcd an empty variable is none.

@@ -32,7 +32,7 @@ pub(crate) fn tune(settings: &str) -> Result<()> {
     let own = std::env::current_exe().context("finding this program's own file")?;
     let mut arguments = std::env::args_os();
     let mut again = std::process::Command::new(&own);
-    // Under the name `etcd` it is the store.
+    // Its name may say what it is.
     again.arg0(arguments.next().unwrap_or_else(|| own.clone().into())).args(arguments);
     Err(again.env(SETTINGS, settings).exec()).with_context(|| format!("running {}", own.display()))
 }

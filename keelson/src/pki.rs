@@ -54,6 +54,11 @@ pub(crate) struct Pki {
     pub(crate) agent: Pair,
 }
 
+/// The name of the apiserver's files.
+const APISERVER: &str = "apiserver";
+const API_NAMES: [&str; 5] =
+    ["localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
+
 /// The apiserver's name towards servers behind it.
 pub(crate) const FRONT_PROXY: &str = "front-proxy-client";
 
@@ -92,22 +97,8 @@ pub(crate) fn ensure(dir: &Path, names: &Names) -> Result<Pki> {
     let cluster = Authority::ensure(dir, "cluster-ca")?;
     let store = Authority::ensure(dir, "store-ca")?;
     let front_proxy = Authority::ensure(dir, "front-proxy-ca")?;
-    let local = |dns: &[&str]| -> Result<Vec<SanType>> {
-        let mut hosts = Vec::new();
-        for name in dns {
-            hosts.push(SanType::DnsName((*name).try_into()?));
-        }
-        hosts.extend(names.addresses.iter().map(|ip| SanType::IpAddress(*ip)));
-        Ok(hosts)
-    };
-    let mut api_hosts = local(&[
-        "localhost",
-        "kubernetes",
-        "kubernetes.default",
-        "kubernetes.default.svc",
-        "kubernetes.default.svc.cluster.local",
-        &names.node,
-    ])?;
+    let local = |dns: &[&str]| hosts(dns, &names.addresses);
+    let mut api_hosts = local(&[&API_NAMES[..], &[&names.node]].concat())?;
     api_hosts.push(SanType::IpAddress(names.service_ip));
     let service_accounts = dir.join("service-accounts.key");
     if !service_accounts.exists() {
@@ -117,11 +108,8 @@ pub(crate) fn ensure(dir: &Path, names: &Names) -> Result<Pki> {
     fn client<'a>(user: &'a str, groups: &'a [&'a str]) -> Use<'a> {
         Use::Client { user, groups }
     }
-    let apiserver = cluster.issue(dir, "apiserver", Use::Server { name: "kube-apiserver", hosts: api_hosts })?;
-    // With its authority, which new nodes know by its digest.
-    write(&apiserver.cert, &[read(&apiserver.cert)?, read(&cluster.path)?].concat())?;
     Ok(Pki {
-        apiserver,
+        apiserver: cluster.issue_to_apiserver(dir, api_hosts)?,
         admin: cluster.issue(dir, "admin", client("kubernetes-admin", &["system:masters"]))?,
         kubelet_client: cluster.issue(dir, "kubelet-client", client(agent_node::CLIENT_NAME, &[KUBELET_ADMINS]))?,
         node: cluster.issue(dir, "node", client(&user, &["system:nodes"]))?,
@@ -136,6 +124,21 @@ pub(crate) fn ensure(dir: &Path, names: &Names) -> Result<Pki> {
         service_accounts,
         store_ca: store.path,
     })
+}
+
+/// The certificate of an apiserver that is given none: the one in the folder, or else a new one, by an authority of its own.
+pub(crate) fn lone_apiserver(dir: &Path, addresses: &[IpAddr]) -> Result<Pair> {
+    let there = Pair::at(dir, APISERVER);
+    if there.cert.exists() || there.key.exists() {
+        return Ok(there);
+    }
+    std::fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
+    Authority::ensure(dir, "apiserver-ca")?.issue_to_apiserver(dir, hosts(&API_NAMES, addresses)?)
+}
+
+fn hosts(names: &[&str], addresses: &[IpAddr]) -> Result<Vec<SanType>> {
+    let names = names.iter().map(|name| Ok(SanType::DnsName((*name).try_into()?)));
+    names.chain(addresses.iter().map(|address| Ok(SanType::IpAddress(*address)))).collect()
 }
 
 struct Authority {
@@ -165,6 +168,13 @@ impl Authority {
         let issuer =
             Issuer::from_ca_cert_pem(&read(&cert)?, pair).with_context(|| format!("{} is damaged", cert.display()))?;
         Ok(Self { path: cert, issuer })
+    }
+
+    /// The file has this authority too, which new nodes know by its digest.
+    fn issue_to_apiserver(&self, dir: &Path, hosts: Vec<SanType>) -> Result<Pair> {
+        let own = self.issue(dir, APISERVER, Use::Server { name: "kube-apiserver", hosts })?;
+        write(&own.cert, &[read(&own.cert)?, read(&self.path)?].concat())?;
+        Ok(own)
     }
 
     fn issue(&self, dir: &Path, file: &str, purpose: Use<'_>) -> Result<Pair> {

@@ -5,77 +5,78 @@
 //! of the store, if one is to run here.
 
 mod authentication;
+mod serving;
+pub(crate) mod stand_in;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver_server::{
     AuditLog, Authorization, Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, RuntimeConfig, StoreConfig,
     StoreTls,
 };
 use authentication::{AuthenticationArgs, webhook};
-use clap::Args;
+use clap::{ArgAction, Args, FromArgMatches as _, ValueEnum};
+use serving::{Serving, ServingArgs};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::foreign_flags::switch;
 use crate::kubeconfig::Program;
 use crate::questions;
 
 /// Arguments of `keelson server`.
 #[derive(Debug, Clone, Args)]
+#[command(args_override_self = true)]
 pub(crate) struct ServerArgs {
-    /// Address and port to serve the API on
-    #[arg(long, default_value = "0.0.0.0:6443")]
-    listen: SocketAddr,
-    /// Address that the `kubernetes` Service leads to
-    #[arg(long)]
-    advertise_address: IpAddr,
+    #[command(flatten)]
+    serving: ServingArgs,
     /// URLs of the etcd v3 store, separated by commas
-    #[arg(long, value_delimiter = ',', required_unless_present = "store_config_file")]
+    #[arg(long, visible_alias = "etcd-servers", value_delimiter = ',', required_unless_present = "store_config_file")]
     store: Vec<String>,
     /// Run a member of the store in this process, with the settings of this file, which are those of etcd's; instead of --store
     #[arg(long, value_name = "FILE", conflicts_with = "store")]
     store_config_file: Option<PathBuf>,
     /// CA of the store's certificates
-    #[arg(long)]
+    #[arg(long, visible_alias = "etcd-cafile")]
     store_ca_file: Option<PathBuf>,
     /// Client certificate for the store
-    #[arg(long, requires = "store_key_file")]
+    #[arg(long, visible_alias = "etcd-certfile", requires_all = ["store_key_file", "store_ca_file"])]
     store_cert_file: Option<PathBuf>,
     /// Key of the client certificate for the store
-    #[arg(long)]
+    #[arg(long, visible_alias = "etcd-keyfile", requires = "store_cert_file")]
     store_key_file: Option<PathBuf>,
-    /// Serving certificate
+    /// CA of client certificates, and the one by which the controllers tell pods to know the API
     #[arg(long)]
-    tls_cert_file: PathBuf,
-    /// Serving key
-    #[arg(long)]
-    tls_key_file: PathBuf,
-    /// CA of client certificates and of node agents
-    #[arg(long)]
-    client_ca_file: PathBuf,
+    client_ca_file: Option<PathBuf>,
     #[command(flatten)]
     authentication: AuthenticationArgs,
     /// Who may do what: by roles and, for nodes, by what their pods need; or everybody everything
-    #[arg(long, default_value = "Node,RBAC", value_parser = authorization)]
-    authorization_mode: Authorization,
+    #[arg(long, value_name = "MODES", default_value = "Node,RBAC", value_delimiter = ',')]
+    authorization_mode: Vec<Authorizer>,
     /// Who is asked what a user may do when nobody here allows it, as a kubeconfig
     #[arg(long, value_name = "FILE")]
     authorization_webhook_config_file: Option<PathBuf>,
     /// Version of the SubjectAccessReviews that he is asked by
     #[arg(long, value_name = "VERSION", default_value = "v1beta1", value_parser = ["v1", "v1beta1"])]
     authorization_webhook_version: String,
-    /// Alpha and beta versions to switch off, as `api/alpha=false,resource.k8s.io/v1beta1=false`; all are served unless it says so
+    /// Alpha and beta versions to switch on or off, as `api/alpha=false,resource.k8s.io/v1beta1=false`. Unless it says so all are
+    /// served, and none under the name kube-apiserver
     #[arg(long, value_name = "KEY=BOOL,…")]
-    runtime_config: Option<RuntimeConfig>,
+    runtime_config: Vec<String>,
     /// Admission plugins to switch off, separated by commas
     #[arg(long, value_delimiter = ',')]
-    disable_admission_plugins: Vec<Plugin>,
+    disable_admission_plugins: Vec<String>,
+    /// Those that must be on. All are anyway, but for NodeRestriction under the name kube-apiserver
+    #[arg(long, value_delimiter = ',')]
+    enable_admission_plugins: Vec<String>,
+    /// Whether containers may be privileged at all
+    #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, default_missing_value = "true", value_parser = switch, action = ArgAction::Set)]
+    allow_privileged: bool,
     /// What Pod Security demands of namespaces without labels, and the credentials for webhooks: an `AdmissionConfiguration`
     #[arg(long, value_name = "FILE")]
     admission_control_config_file: Option<PathBuf>,
@@ -128,11 +129,23 @@ pub(crate) struct ServerArgs {
     #[arg(long, default_value_t = 0)]
     audit_log_maxage: u32,
     /// Client certificate shown to node agents
-    #[arg(long, requires = "kubelet_key_file")]
+    #[arg(long, visible_alias = "kubelet-client-certificate", requires = "kubelet_key_file")]
     kubelet_cert_file: Option<PathBuf>,
     /// Key of the client certificate shown to node agents
-    #[arg(long)]
+    #[arg(long, visible_alias = "kubelet-client-key", requires = "kubelet_cert_file")]
     kubelet_key_file: Option<PathBuf>,
+    /// CA of node agents' certificates; without it that of clients, and under the name kube-apiserver any is believed
+    #[arg(long, value_name = "FILE")]
+    kubelet_certificate_authority: Option<PathBuf>,
+    /// Types of a node's addresses, separated by commas: it is dialled at the first that it has
+    #[arg(
+        long,
+        value_name = "TYPES",
+        default_value = "InternalIP,Hostname,InternalDNS,ExternalIP,ExternalDNS",
+        value_delimiter = ',',
+        value_parser = ["Hostname", "InternalDNS", "InternalIP", "ExternalDNS", "ExternalIP"]
+    )]
+    kubelet_preferred_address_types: Vec<String>,
     /// Client certificate shown to other servers behind this one, which an APIService names
     #[arg(long, value_name = "FILE", requires = "proxy_client_key_file")]
     proxy_client_cert_file: Option<PathBuf>,
@@ -153,27 +166,94 @@ pub(crate) struct ServerArgs {
     /// Serve the API alone, without scheduler and controllers
     #[arg(long)]
     api_only: bool,
-    /// All of the above that have a value, as they were given or by default.
+    /// It is called kube-apiserver. As there, unless it is told to, it then serves no alpha or beta version, leaves NodeRestriction off,
+    /// and doesn't check nodes' certificates.
+    #[arg(skip)]
+    stands_in: bool,
+    /// All of the above that have a value, as they were given or by default. They name the files of secrets, and hold none.
     #[arg(skip)]
     flags: BTreeMap<String, String>,
 }
 
-impl ServerArgs {
-    /// Keeps the flags that these were read from. They name the files of secrets, and hold none.
-    pub(crate) fn keep_flags(&mut self, command: &clap::Command, matches: &clap::ArgMatches) {
-        let given = |flag: &clap::Arg| {
-            let values = matches.try_get_raw(flag.get_id().as_str()).ok()??;
-            Some((flag.get_long()?.to_owned(), values.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(",")))
-        };
-        self.flags = command.get_arguments().filter_map(given).collect();
-    }
+/// Reads a command line of the server's, which may be kube-apiserver's; what to say of the flags that are passed over.
+pub(crate) fn read_flags(command: clap::Command, arguments: Vec<String>) -> Result<(ServerArgs, Vec<String>)> {
+    let stands_in = crate::is_called(&arguments, stand_in::NAME);
+    let mut command = if stands_in { command.mut_subcommand("server", stand_in::with_its_defaults) } else { command };
+    // klog's is the only flag with a short form.
+    let long = |word: String| if word == "-v" || word.starts_with("-v=") { format!("-{word}") } else { word };
+    let (given, words) = stand_in::KUBE_APISERVER.sort_out(arguments.into_iter().map(long).collect())?;
+    let matches = command.try_get_matches_from_mut(given).unwrap_or_else(|error| error.exit());
+    let both = command.find_subcommand("server").zip(matches.subcommand_matches("server"));
+    let (server, own) = both.context("these aren't the server's arguments")?;
+    let value = |flag: &clap::Arg| {
+        let values = own.try_get_raw(flag.get_id().as_str()).ok()??;
+        Some((flag.get_long()?.to_owned(), values.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(",")))
+    };
+    let flags = server.get_arguments().filter_map(value).collect();
+    Ok((ServerArgs { stands_in, flags, ..ServerArgs::from_arg_matches(own)? }, words))
 }
 
-fn authorization(text: &str) -> Result<Authorization, String> {
-    match text {
-        "Node,RBAC" => Ok(Authorization::NodeAndRoles),
-        "AlwaysAllow" => Ok(Authorization::AlwaysAllow),
-        other => Err(format!("{other:?} is neither Node,RBAC nor AlwaysAllow")),
+/// Those of `--authorization-mode`, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "verbatim")]
+enum Authorizer {
+    Node,
+    #[value(name = "RBAC")]
+    Roles,
+    Webhook,
+    AlwaysAllow,
+}
+
+impl ServerArgs {
+    /// Neither of those here refuses for good, so their order says nothing. A webhook may, and so must come last.
+    fn authorization(&self) -> Result<Authorization> {
+        use Authorizer::{AlwaysAllow, Node, Roles, Webhook};
+        let mut here = self.authorization_mode.as_slice();
+        if let [before @ .., Webhook] = here {
+            let needs = "--authorization-mode has Webhook, which needs --authorization-webhook-config-file";
+            ensure!(self.authorization_webhook_config_file.is_some(), needs);
+            here = before;
+        }
+        match here {
+            [AlwaysAllow] => Ok(Authorization::AlwaysAllow),
+            [Roles] => Ok(Authorization::Roles),
+            [Node, Roles] | [Roles, Node] => Ok(Authorization::NodeAndRoles),
+            _ => bail!("--authorization-mode is AlwaysAllow, RBAC or Node,RBAC, and may end in Webhook"),
+        }
+    }
+
+    fn runtime_config(&self) -> Result<RuntimeConfig> {
+        let said = self.runtime_config.join(",");
+        // Of a key that stands twice the later counts.
+        let unstable = if self.stands_in && !said.contains("api/all") { "api/alpha=false,api/beta=false," } else { "" };
+        format!("{unstable}{said}").parse().map_err(|why| anyhow!("--runtime-config: {why}"))
+    }
+
+    fn plugins_off(&self) -> Result<BTreeSet<Plugin>> {
+        let plugins = |flag: &str, names: Vec<&String>| -> Result<BTreeSet<Plugin>> {
+            let named = names.into_iter().filter(|name| !name.is_empty());
+            named.map(|name| name.parse().map_err(|why| anyhow!("--{flag}-admission-plugins: {why}"))).collect()
+        };
+        let asked = self.enable_admission_plugins.iter().filter(|name| !Plugin::ALWAYS_ON.contains(&name.as_str()));
+        let on = plugins("enable", asked.collect())?;
+        let mut off = plugins("disable", self.disable_admission_plugins.iter().collect())?;
+        if let Some(both) = on.intersection(&off).next() {
+            bail!("the admission plugin {both:?} is both enabled and disabled");
+        }
+        off.extend((self.stands_in && !on.contains(&Plugin::NodeRestriction)).then_some(Plugin::NodeRestriction));
+        // A pod that is promised a token that nobody makes would never start.
+        off.extend((!self.authentication.has_account_tokens()).then_some(Plugin::ServiceAccount));
+        Ok(off)
+    }
+
+    fn kubelet(&self) -> Option<KubeletClient> {
+        let (cert, key) = self.kubelet_cert_file.clone().zip(self.kubelet_key_file.clone())?;
+        let of_clients = self.client_ca_file.clone().filter(|_| !self.stands_in);
+        let ca = self.kubelet_certificate_authority.clone().or(of_clients);
+        if ca.is_none() {
+            tracing::warn!("without --kubelet-certificate-authority, whoever answers at a node's address is believed");
+        }
+        Some(KubeletClient { cert, key, ca })
     }
 }
 
@@ -207,38 +287,28 @@ fn connections_max(asked: u32) -> Result<usize> {
 }
 
 fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
-    let kubelet = match (&args.kubelet_cert_file, &args.kubelet_key_file) {
-        (Some(cert), Some(key)) => {
-            Some(KubeletClient { cert: cert.clone(), key: key.clone(), ca: Some(args.client_ca_file.clone()) })
-        }
-        _ => None,
-    };
+    let services = args.service_cluster_ip_range.first().context("--service-cluster-ip-range is empty")?;
+    let (authorization, runtime_config, plugins_off) =
+        (args.authorization()?, args.runtime_config()?, args.plugins_off()?);
+    let Serving { listen, advertise, certificate } = args.serving.settings(*services)?;
     Ok(Config {
-        listen: args.listen,
-        advertise: args.advertise_address,
-        tls_cert: args.tls_cert_file.clone(),
-        tls_key: args.tls_key_file.clone(),
-        client_ca: Some(args.client_ca_file.clone()),
-        authentication: args.authentication.settings(),
+        listen,
+        advertise,
+        tls_cert: certificate.cert,
+        tls_key: certificate.key,
+        client_ca: args.client_ca_file.clone(),
+        authentication: args.authentication.settings(authorization),
         authorization_webhook: webhook(
             args.authorization_webhook_config_file.as_ref(),
             &args.authorization_webhook_version,
         ),
-        authorization: args.authorization_mode,
-        runtime_config: args.runtime_config.clone().unwrap_or_default(),
-        // A pod that is promised a token that nobody makes would never start.
-        plugins_off: args
-            .disable_admission_plugins
-            .iter()
-            .copied()
-            .chain((!args.authentication.has_account_tokens()).then_some(Plugin::ServiceAccount))
-            .collect(),
+        authorization,
+        runtime_config,
+        plugins_off,
+        allows_privileged: args.allow_privileged,
         admission: args.admission_control_config_file.clone(),
-        allows_privileged: true,
-        kubelet,
-        node_address_types: ["InternalIP", "Hostname", "InternalDNS", "ExternalIP", "ExternalDNS"]
-            .map(str::to_owned)
-            .into(),
+        kubelet: args.kubelet(),
+        node_address_types: args.kubelet_preferred_address_types.clone(),
         proxy_client: args.proxy_client_cert_file.clone().zip(args.proxy_client_key_file.clone()),
         store,
         scheduler: None,
@@ -296,7 +366,8 @@ pub(crate) async fn run(args: ServerArgs, shutdown: CancellationToken) -> Result
 }
 
 async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken) -> Result<()> {
-    let root_ca = read(&args.client_ca_file)?;
+    let root_ca = args.client_ca_file.as_deref().filter(|_| !args.api_only).map(read).transpose()?;
+    ensure!(args.api_only || root_ca.is_some(), "the controllers need --client-ca-file: give it, or --api-only");
     let (scheduler, asked) = mpsc::channel(questions::WAITING_MAX);
     let config = Config { scheduler: (!args.api_only).then_some(scheduler), ..config(&args, store)? };
     let apiserver = tokio::select! {
@@ -305,7 +376,7 @@ async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken
         () = shutdown.cancelled() => return Ok(()),
     };
     tracing::info!(address = %apiserver.address(), "serving the API");
-    if !args.api_only {
+    if let Some(root_ca) = root_ca {
         let config = args.controllers.config(root_ca)?;
         let controllers = apiserver.client("system:kube-controller-manager", Program::Controllers.user_agent());
         let controllers = controllers_server::run(controllers, config, shutdown.clone());
@@ -328,17 +399,4 @@ async fn serve(args: ServerArgs, store: StoreConfig, shutdown: CancellationToken
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn limits_that_clients_notice_are_those_of_kubernetes() {
-        let line =
-            "server --advertise-address=10.0.0.1 --store=s --tls-cert-file=c --tls-key-file=k --client-ca-file=a";
-        let said = ServerArgs::augment_args(clap::Command::new("server")).try_get_matches_from(line.split(' '));
-        let args: ServerArgs = clap::FromArgMatches::from_arg_matches(&said.expect("flags")).expect("arguments");
-        assert_eq!((args.max_requests_inflight, args.max_mutating_requests_inflight), (400, 200));
-        assert_eq!(args.min_request_timeout.get(), 30 * 60);
-        assert_eq!(args.etcd_compaction_interval, Duration::from_secs(300));
-    }
-}
+mod tests;

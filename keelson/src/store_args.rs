@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use clap::{ArgAction, Args, Subcommand};
 use store_server::{AuthToken, Config, Tls, TlsVersion, go_duration, parse_retention};
 
+use crate::foreign_flags::switch;
 use crate::logging::Format;
 use crate::store_import::ImportArgs;
 use crate::store_snapshot::SnapshotCommand;
@@ -274,15 +275,6 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         return Ok(Duration::ZERO);
     }
     go_duration(text).ok_or_else(|| format!("{text:?} is no duration such as 5s, 10m or 2h"))
-}
-
-/// Go's forms of yes and no: etcd's switches take a value, and kubeadm gives them one.
-fn switch(text: &str) -> Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("a switch is true or false".to_owned()),
-    }
 }
 
 fn tls_version(text: &str) -> Result<TlsVersion, String> {

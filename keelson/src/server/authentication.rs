@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apiserver_server::{AccountTokens, Authentication, FrontProxy, OidcProvider, Providers, Webhook};
+use apiserver_server::{AccountTokens, Authentication, Authorization, FrontProxy, OidcProvider, Providers, Webhook};
 use clap::{ArgAction, Args};
 
+use crate::foreign_flags::switch;
 use crate::store_args::list;
 
 /// The flags.
@@ -34,11 +35,15 @@ pub(crate) struct AuthenticationArgs {
     #[arg(long, value_name = "TIME", value_parser = crate::store_args::duration)]
     service_account_max_token_expiration: Option<Duration>,
     /// Whether a token that is mounted in a pod holds for a year, for programs that read it but once
-    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, default_missing_value = "true", value_parser = switch, action = ArgAction::Set)]
     service_account_extend_token_expiration: bool,
     /// Let nodes that begin use the bootstrap tokens in Secrets of kube-system
-    #[arg(long)]
+    #[arg(long, value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", value_parser = switch, action = ArgAction::Set)]
     enable_bootstrap_token_auth: bool,
+    /// Whether who has no credentials is `system:anonymous`, and may do what roles allow him; without it he is told of health and the
+    /// version alone
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", value_parser = switch)]
+    anonymous_auth: Option<bool>,
     /// Providers of identities, how their claims make users, and where strangers are let in: an `AuthenticationConfiguration`,
     /// which may change while the server runs; instead of --oidc-…
     #[arg(long, value_name = "FILE", conflicts_with_all = [
@@ -129,9 +134,10 @@ impl AuthenticationArgs {
     }
 
     /// What they say together.
-    pub(crate) fn settings(&self) -> Authentication {
+    pub(crate) fn settings(&self, authorization: Authorization) -> Authentication {
         Authentication {
-            anonymous: None,
+            // As in Kubernetes: he would be allowed everything.
+            anonymous: self.anonymous_auth.map(|is_on| is_on && authorization != Authorization::AlwaysAllow),
             token_file: self.token_auth_file.clone(),
             account_tokens: self.service_account_signing_key_file.clone().map(|signing_key| AccountTokens {
                 signing_key,
@@ -168,7 +174,7 @@ mod tests {
     fn told(flags: &[&str]) -> Authentication {
         let command = AuthenticationArgs::augment_args(clap::Command::new("server").no_binary_name(true));
         let matches = command.try_get_matches_from(flags).expect("flags");
-        AuthenticationArgs::from_arg_matches(&matches).expect("flags").settings()
+        AuthenticationArgs::from_arg_matches(&matches).expect("flags").settings(Authorization::Roles)
     }
 
     #[test]

@@ -52,6 +52,7 @@ mod shortages;
 mod silence;
 mod snapshot;
 mod specs;
+mod stand_in;
 mod steps;
 mod streams;
 mod surroundings;

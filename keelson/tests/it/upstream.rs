@@ -32,13 +32,18 @@ const OUTCOMES: [(&str, &str, &str); 10] = [
     ),
 ];
 
-fn start(cluster: &Cluster, program: &str, flags: &[&str]) -> Running {
+/// One of Kubernetes' own.
+pub(crate) fn program(name: &str) -> PathBuf {
     let folder =
         std::env::var_os("KEELSON_KUBERNETES").expect("KEELSON_KUBERNETES names a folder of Kubernetes' programs");
-    let log = File::create(cluster.data().join(format!("logs/{program}.log"))).expect("a log");
-    let mut command = Command::new(PathBuf::from(folder).join(program));
+    PathBuf::from(folder).join(name)
+}
+
+fn start(cluster: &Cluster, name: &str, flags: &[&str]) -> Running {
+    let log = File::create(cluster.data().join(format!("logs/{name}.log"))).expect("a log");
+    let mut command = Command::new(program(name));
     command.current_dir(cluster.data()).args(["--kubeconfig=kubeconfig", "--secure-port=0"]).args(flags);
-    Running(command.stderr(log).spawn().expect(program))
+    Running(command.stderr(log).spawn().expect(name))
 }
 
 /// How often what keeps pods was written, and their revisions.

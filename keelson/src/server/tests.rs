@@ -1,0 +1,77 @@
+//! What command lines come to.
+
+use super::*;
+
+fn told(name: &str, flags: &str) -> ServerArgs {
+    let line = format!("/bin/{name} server --store=s --listen=127.0.0.1:1 --tls-cert-file=c --tls-key-file=k {flags}");
+    let arguments = line.split_whitespace().map(str::to_owned).collect();
+    read_flags(<crate::Cli as clap::CommandFactory>::command(), arguments).expect("flags").0
+}
+
+fn settings(name: &str, flags: &str) -> Result<Config> {
+    let args = told(name, flags);
+    config(&args, remote_store(&args)?)
+}
+
+#[test]
+fn its_name_says_whose_defaults_it_has() {
+    let flags =
+        "--client-ca-file=ca --kubelet-client-certificate=c --kubelet-client-key=k -v 2 --authorization-mode=RBAC";
+    let seen = |name| {
+        let config = settings(name, flags).expect("settings");
+        let has_beta = !config.runtime_config.is_off("resource.k8s.io", "v1beta2");
+        let restricts_nodes = !config.plugins_off.contains(&Plugin::NodeRestriction);
+        let checks_nodes = config.kubelet.expect("a certificate").ca.is_some();
+        let wants_credentials = config.authentication.anonymous != Some(true);
+        [
+            has_beta,
+            restricts_nodes,
+            checks_nodes,
+            wants_credentials,
+            config.allows_privileged,
+            !told(name, flags).api_only,
+        ]
+    };
+    assert_eq!((seen("keelson"), seen("kube-apiserver")), ([true; 6], [false; 6]));
+}
+
+#[test]
+fn what_is_said_counts_beside_those_defaults() {
+    let of = |flags| settings("kube-apiserver", flags).expect("settings");
+    let served = |flags| ["v1beta1", "v1beta2"].map(|it| !of(flags).runtime_config.is_off("resource.k8s.io", it));
+    assert_eq!(served("--runtime-config=resource.k8s.io/v1beta2=true"), [false, true]);
+    assert_eq!(served("--runtime-config=api/all=true --runtime-config=resource.k8s.io/v1beta2=false"), [true, false]);
+    let restricting = of("--enable-admission-plugins=NamespaceLifecycle,NodeRestriction");
+    assert!(!restricting.plugins_off.contains(&Plugin::NodeRestriction));
+    // As Ansible spells them.
+    assert!(of("--allow-privileged=True --service-account-lookup=True --profiling=False").allows_privileged);
+    assert_eq!(of("--event-ttl=1s --event-ttl=2s").event_ttl, 2);
+}
+
+#[test]
+fn no_stranger_is_let_in_where_everybody_may_do_everything() {
+    for (name, flags) in [("kube-apiserver", ""), ("keelson", "--anonymous-auth --authorization-mode=AlwaysAllow")] {
+        assert_eq!(settings(name, flags).expect("settings").authentication.anonymous, Some(false));
+    }
+}
+
+#[test]
+fn what_would_guard_less_than_is_asked_for_is_refused() {
+    for (flags, why) in [
+        ("--authorization-mode=Webhook,RBAC --authorization-webhook-config-file=f", "may end in Webhook"),
+        ("--authorization-mode=RBAC,Webhook", "needs --authorization-webhook-config-file"),
+        ("--enable-admission-plugins=AlwaysPullImages", "\"AlwaysPullImages\" is no admission plugin"),
+        ("--enable-admission-plugins=Priority --disable-admission-plugins=Priority", "both enabled and disabled"),
+    ] {
+        let refusal = settings("kube-apiserver", flags).expect_err(flags).to_string();
+        assert!(refusal.contains(why), "{refusal}");
+    }
+}
+
+#[test]
+fn limits_that_clients_notice_are_those_of_kubernetes() {
+    let args = told("keelson", "");
+    assert_eq!((args.max_requests_inflight, args.max_mutating_requests_inflight), (400, 200));
+    assert_eq!(args.min_request_timeout.get(), 30 * 60);
+    assert_eq!(args.etcd_compaction_interval, Duration::from_secs(300));
+}

@@ -1,0 +1,186 @@
+//! The binary under the names `etcd` and `kube-apiserver`, started by the command lines that are written for these.
+
+use std::fs::File;
+use std::process::Command;
+
+use crate::cluster::{Cluster, Running, text};
+use crate::ports::free_port;
+use crate::upstream::program;
+
+const TOKEN: &str = "abcdef.0123456789abcdef";
+
+/// A cluster's folder with nothing in it but the binary under both names.
+fn prepared() -> Cluster {
+    let cluster = Cluster::new();
+    std::fs::create_dir_all(cluster.data().join("logs")).expect("a folder");
+    for name in ["etcd", "kube-apiserver"] {
+        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_keelson"), cluster.data().join(name)).expect("a link");
+    }
+    cluster
+}
+
+/// A command line in that folder; a program that isn't there is Kubernetes' own.
+fn command(cluster: &Cluster, line: &str) -> Command {
+    let mut words = line.split_whitespace();
+    let name = words.next().expect("a program");
+    let own = cluster.data().join(name);
+    let mut command = Command::new(if own.exists() { own } else { program(name) });
+    command.args(words).current_dir(cluster.data());
+    command
+}
+
+fn start(cluster: &Cluster, line: &str) -> Running {
+    let name = line.split_whitespace().next().expect("a program");
+    let log = File::create(cluster.data().join(format!("logs/{name}.log"))).expect("a log");
+    Running(command(cluster, line).stderr(log).spawn().expect(name))
+}
+
+fn must(mut command: Command) -> String {
+    let output = command.output().expect("a program");
+    assert!(output.status.success(), "{command:?}: {}", text(&output));
+    text(&output)
+}
+
+/// A line of `kube-apiserver --help` as a flag that says what holds there anyway, if the line tells that.
+fn with_its_default(line: &str) -> Option<String> {
+    let (flag, told) = line.trim_start().trim_start_matches("-v, ").strip_prefix("--")?.split_once("  ")?;
+    let default = told.rsplit_once("(default ").and_then(|(_, default)| default.strip_suffix(')'));
+    let default = default.map(|default| default.trim_matches(['"', '[', ']'])).filter(|default| !default.is_empty());
+    Some(match (flag.split_once(' '), default) {
+        (None, default) => format!("--{flag}={}", default.unwrap_or("false")),
+        (Some((name, _)), Some(default)) => format!("--{name}={default}"),
+        (Some((name, _)), None) => format!("--{name}"),
+    })
+}
+
+#[test]
+fn no_flag_of_kube_apiserver_is_unexpected_and_none_of_its_defaults_refused() {
+    let cluster = prepared();
+    let mut theirs = Command::new(program("kube-apiserver"));
+    theirs.arg("--help");
+    let flags: Vec<String> = must(theirs).lines().filter_map(with_its_default).collect();
+    assert!(flags.len() > 160, "{flags:?}");
+    for flag in flags {
+        // None of them starts it: it has no store.
+        let said = text(&command(&cluster, &format!("kube-apiserver {flag}")).output().expect("keelson"));
+        let is_taken = said.contains("required arguments were not provided");
+        assert!(if flag.contains('=') { is_taken } else { !said.contains("unexpected argument") }, "{flag}: {said}");
+    }
+    let refused = command(&cluster, "kube-apiserver --etcd-prefix /other").output().expect("keelson");
+    assert!(text(&refused).contains("--etcd-prefix=/other: the server doesn't have this: all keys begin with"));
+}
+
+/// Source: controller-runtime `pkg/internal/testing/controlplane`, but for the token, where that has a certificate.
+#[test]
+fn the_command_lines_of_envtest_make_an_api_of_stable_versions() {
+    let (cluster, store) = (prepared(), format!("http://127.0.0.1:{}", free_port()));
+    let (data, port) = (cluster.data(), cluster.port);
+    let mut key = Command::new("openssl");
+    key.args(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=sa -keyout sa.key -out sa.crt"
+            .split(' '),
+    );
+    key.current_dir(&data);
+    must(key);
+    std::fs::write(data.join("tokens"), "s3cret,admin,1,system:masters").expect("written");
+    let kubeconfig = format!(
+        "---\n{{apiVersion: v1, kind: Config, current-context: it, contexts: [{{name: it, context: {{cluster: it, user: it}}}}],
+        clusters: [{{name: it, cluster: {{server: 'https://127.0.0.1:{port}', certificate-authority: certs/apiserver.crt}}}}],
+        users: [{{name: it, user: {{token: s3cret}}}}]}}"
+    );
+    std::fs::write(data.join("kubeconfig"), kubeconfig).expect("written");
+    // It gives these where the help names them.
+    assert!(!must(command(&cluster, "etcd --help")).contains("--unsafe-no-fsync"));
+    assert!(!must(command(&cluster, "kube-apiserver --help")).contains("--insecure-port"));
+
+    let of_store = format!(
+        "etcd --advertise-client-urls={store} --data-dir=store --listen-client-urls={store} --listen-peer-urls=http://localhost:0"
+    );
+    let of_api = format!(
+        "kube-apiserver --allow-privileged=true --authorization-mode=RBAC --bind-address=127.0.0.1 --cert-dir=certs
+        --disable-admission-plugins=ServiceAccount --etcd-servers={store} --secure-port={port} --token-auth-file=tokens
+        --service-account-issuer=https://127.0.0.1:{port}/ --service-account-key-file=sa.crt
+        --service-account-signing-key-file=sa.key --service-cluster-ip-range=10.0.0.0/24"
+    );
+    let (_store, api) = (start(&cluster, &of_store), start(&cluster, &of_api));
+    cluster.until(&["get", "--raw=/healthz"], |shown| shown == "ok");
+    let versions = cluster.ok(&["api-versions"]);
+    assert!(versions.contains("apps/v1") && !versions.contains("alpha") && !versions.contains("v1beta2"), "{versions}");
+    cluster.ok(&["run", "p", "--image=i", "--privileged"]);
+
+    // Whoever trusts the certificate that was made goes on doing so.
+    let made = std::fs::read(data.join("certs/apiserver.crt")).expect("a certificate");
+    drop(api);
+    let _api = start(&cluster, &of_api);
+    cluster.until(&["get", "pods,serviceaccounts", "-o=name"], |shown| shown == "pod/p");
+    assert_eq!(std::fs::read(data.join("certs/apiserver.crt")).expect("a certificate"), made);
+}
+
+/// kubeadm takes no loopback address, and nothing may be served on another.
+fn settings_of_kubeadm(port: u16) -> String {
+    format!(
+        "
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+bootstrapTokens: [{{token: {TOKEN}}}]
+localAPIEndpoint: {{advertiseAddress: 192.0.2.7, bindPort: {port}}}
+nodeRegistration: {{name: first, criSocket: 'unix:///none'}}
+---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: ClusterConfiguration
+kubernetesVersion: v1.34.3
+controlPlaneEndpoint: '127.0.0.1:{port}'
+apiServer: {{extraArgs: [{{name: bind-address, value: 127.0.0.1}}]}}
+controllerManager: {{extraArgs: [{{name: master, value: 'https://127.0.0.1:{port}'}}, {{name: secure-port, value: '0'}}]}}"
+    )
+}
+
+/// The command of one of kubeadm's static pods, with the cluster's folder as its root and the store on ports that are free.
+fn of_manifest(cluster: &Cluster, name: &str) -> String {
+    let manifest = cluster.data().join(format!("etc/kubernetes/manifests/{name}.yaml"));
+    let manifest = std::fs::read_to_string(manifest).expect(name);
+    let flags = manifest.lines().filter_map(|line| line.trim().strip_prefix("- --"));
+    let line = flags.fold(name.to_owned(), |line, flag| format!("{line} --{flag}"));
+    let line = line.replace("=/", "=./").replace("https://192.0.2.7:", "https://127.0.0.2:");
+    // No port that a test is given begins as one of these does.
+    (0..3).fold(line, |line, n| line.replace(&format!(":{}", 2379 + n), &format!(":{}", cluster.port + 1 + n)))
+}
+
+#[test]
+fn kubeadm_makes_a_cluster_that_another_machine_finds() {
+    let cluster = prepared();
+    let (data, port) = (cluster.data(), cluster.port);
+    std::fs::write(data.join("kubeadm.yaml"), settings_of_kubeadm(port)).expect("written");
+    let phases = |all: &[&str]| {
+        for phase in all {
+            must(command(&cluster, &format!("kubeadm init phase {phase} --config=kubeadm.yaml --rootfs=.")));
+        }
+    };
+    phases(&["certs all", "kubeconfig all", "control-plane all", "etcd local"]);
+    std::fs::copy(data.join("etc/kubernetes/admin.conf"), data.join("kubeconfig")).expect("copied");
+    let [_store, _api] = ["etcd", "kube-apiserver"].map(|name| start(&cluster, &of_manifest(&cluster, name)));
+    cluster.until(&["get", "--raw=/readyz"], |shown| shown == "ok");
+    let _controllers = start(&cluster, &of_manifest(&cluster, "kube-controller-manager"));
+    phases(&["upload-config kubeadm"]);
+    // In the place of its kubelet.
+    cluster.feed(
+        &["create", "-f-"],
+        "---\n{apiVersion: v1, kind: Node, metadata: {name: first, labels: {kubernetes.io/hostname: first}}}",
+    );
+    phases(&["upload-config kubelet", "mark-control-plane", "bootstrap-token", "addon all"]);
+    cluster.until(&["-n=kube-system", "get", "pods", "-l=k8s-app=kube-dns", "-o=name"], |pods| {
+        pods.matches("pod/").count() == 2
+    });
+
+    // It asks without credentials, and believes what the controllers have signed by the token.
+    std::fs::create_dir(data.join("second")).expect("a folder");
+    must(command(
+        &cluster,
+        &format!(
+            "kubeadm join phase kubelet-start 127.0.0.1:{port} --token={TOKEN} --discovery-token-unsafe-skip-ca-verification
+            --cri-socket=unix:///none --node-name=second --rootfs=second"
+        ),
+    ));
+    let authority = |root: &str| std::fs::read(data.join(root).join("etc/kubernetes/pki/ca.crt")).expect("a CA");
+    assert_eq!(authority("second"), authority("."));
+}
