@@ -27,8 +27,8 @@ static VOLATILE: LazyLock<[(Regex, &str); 13]> = LazyLock::new(|| {
         (r"(-5|-|other|!|x{58})[bcdfghj-np-tv-xz24-9]{5}(?-u:\b)", "${1}RANDOM"),
         (r"10\.96\.([1-9][0-9]*\.[0-9]+|0\.0)", "ADDRESS"),
         ("([nN]odePort) = 3(008[6-9]|009[0-9]|0[1-9][0-9]{2}|[12][0-9]{3})$", "$1 is drawn"),
-        (":3(008[6-9]|009[0-9]|0[1-9][0-9]{2}|[12][0-9]{3})/", ":DRAWN/"),
         (r"127\.0\.0\.1:[0-9]+", "HERE"),
+        (":3(008[6-9]|009[0-9]|0[1-9][0-9]{2}|[12][0-9]{3})/", ":DRAWN/"),
         (r#"= "([0-9]+[smhdy]){1,2}"( in a table)"#, "is an age"),
         // Go's own way to write objects, and what they differ in.
         (r"value: [\[{].*[\]}](: |$)", "value: …$1"),
@@ -131,4 +131,10 @@ fn note(value: &Value, place: &str, is_wanted: &dyn Fn(&str) -> bool, facts: &mu
         _ if place.contains("/cells/") => facts.push(format!("{place} = {value} in a table")),
         _ => facts.push(format!("{place} = {value}")),
     }
+}
+
+#[test]
+fn a_webhooks_port_that_the_kernel_chose_is_no_node_port() {
+    let answer = Answer { body: serde_json::json!(["https://127.0.0.1:32800/", "80:31000/TCP"]), ..Answer::default() };
+    assert_eq!(Vec::from_iter(answer.facts()), [r#"/0 = "https://HERE/""#, r#"/1 = "80:DRAWN/TCP""#, "code 0"]);
 }
