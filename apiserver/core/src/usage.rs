@@ -1,6 +1,7 @@
 //! What pods and nodes use, as `kubectl top` and autoscalers ask for it: `metrics.k8s.io/v1beta1`.
 //!
-//! Agents tell sums since the start; a rate is the difference of two looks.
+//! Agents tell sums since the start; a rate is the difference of two looks. A kubelet measures seldom: if both looks find the same
+//! sample, the rate is the one that it tells with that.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,8 @@ use crate::table::Include;
 /// The API group.
 pub const GROUP: &str = "metrics.k8s.io";
 const API_VERSION: &str = "metrics.k8s.io/v1beta1";
+/// Nanoseconds between a kubelet's samples, at least. Source: `pkg/kubelet/cadvisor`, `defaultHousekeepingInterval`.
+const KUBELET_WINDOW: i128 = 10_000_000_000;
 
 /// The resources, for discovery.
 pub fn served() -> [&'static Resource; 2] {
@@ -77,6 +80,7 @@ struct Sample {
 struct Cpu {
     time: Option<Box<str>>,
     usage_core_nano_seconds: Option<u64>,
+    usage_nano_cores: Option<u64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -102,13 +106,13 @@ impl Cpu {
 
 /// What is used between two looks at the same: cores and memory, and over which time.
 fn usage([before, after]: [Option<&Cpu>; 2], memory: Option<&Memory>) -> Option<(Value, i128)> {
-    let (before, after) = (before?.read()?, after?.read()?);
-    let (time, spent) = (after.0 - before.0, after.1 - before.1);
-    // It was started anew between them, or the clock was set back.
-    if time <= 0 || spent < 0 {
-        return None;
-    }
-    let cores = spent * 1_000_000_000 / time;
+    let (earlier, later) = (before?.read()?, after?.read()?);
+    let (cores, time) = match (later.0 - earlier.0, later.1 - earlier.1) {
+        (0, _) => (after?.usage_nano_cores?.into(), KUBELET_WINDOW),
+        (time @ 1.., spent @ 0..) => (spent * 1_000_000_000 / time, time),
+        // It was started anew between them, or the clock was set back.
+        _ => return None,
+    };
     let memory = memory.and_then(|memory| memory.working_set_bytes).unwrap_or(0) / 1024;
     Some((json!({"cpu": format!("{cores}n"), "memory": format!("{memory}Ki")}), time))
 }
@@ -195,6 +199,15 @@ mod tests {
         let shown = table(&[pod], Include::Metadata, "v1");
         assert_eq!(shown["rows"][0]["cells"], json!(["p", "500m", "3Mi", "1.001s"]));
         assert_eq!(shown["rows"][0]["object"]["kind"], "PartialObjectMetadata");
+    }
+
+    #[test]
+    fn a_kubelet_that_has_not_measured_anew_tells_the_rate_itself() {
+        let cpu = json!({"time": "2026-01-01T00:00:00Z", "usageCoreNanoSeconds": 9, "usageNanoCores": 7});
+        let (same, node) = (serde_json::from_value(json!({"node": {"cpu": cpu}})).expect("a summary"), json!({}));
+        let metrics = of_node(&node, [&same, &same], "now").expect("it says");
+        assert_eq!([&metrics["usage"]["cpu"], &metrics["window"]], ["7n", "10.000s"]);
+        assert_eq!(of_node(&node, [&summary(0, 9), &summary(0, 9)], "now"), None, "no rate is made up");
     }
 
     #[test]
