@@ -215,6 +215,9 @@ impl ServerArgs {
             here = before;
         }
         match here {
+            [AlwaysAllow] if self.authorization_webhook_config_file.is_some() => {
+                bail!("with AlwaysAllow nobody would ask the webhook: say --authorization-mode=Node,RBAC,Webhook")
+            }
             [AlwaysAllow] => Ok(Authorization::AlwaysAllow),
             [Roles] => Ok(Authorization::Roles),
             [Node, Roles] | [Roles, Node] => Ok(Authorization::NodeAndRoles),

@@ -59,6 +59,7 @@ fn no_stranger_is_let_in_where_everybody_may_do_everything() {
 fn what_would_guard_less_than_is_asked_for_is_refused() {
     for (flags, why) in [
         ("--authorization-mode=Webhook,RBAC --authorization-webhook-config-file=f", "may end in Webhook"),
+        ("--authorization-webhook-config-file=f", "nobody would ask the webhook"),
         ("--authorization-mode=RBAC,Webhook", "needs --authorization-webhook-config-file"),
         ("--enable-admission-plugins=AlwaysPullImages", "\"AlwaysPullImages\" is no admission plugin"),
         ("--enable-admission-plugins=Priority --disable-admission-plugins=Priority", "both enabled and disabled"),
