@@ -10,6 +10,7 @@ use api::resources::{self, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::admission::service_account::is_mirror;
 use crate::meta;
 use crate::table::Include;
 
@@ -57,8 +58,11 @@ struct Pod {
     containers: Option<Vec<Container>>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct PodRef {
+    namespace: Box<str>,
+    name: Box<str>,
     uid: Box<str>,
 }
 
@@ -90,8 +94,11 @@ struct Memory {
 }
 
 impl Summary {
-    fn containers(&self, uid: &str) -> impl Iterator<Item = &Container> {
-        let own = self.pods.iter().flatten().find(|pod| *pod.pod_ref.uid == *uid);
+    /// Those of a pod. A static pod has another uid than its mirror.
+    fn containers(&self, pod: &Value) -> impl Iterator<Item = &Container> {
+        let (is_mirror, uid, place) = (is_mirror(pod), meta::uid(pod), (meta::namespace(pod), meta::name(pod)));
+        let is_own = |told: &PodRef| *told.uid == *uid || is_mirror && (&*told.namespace, &*told.name) == place;
+        let own = self.pods.iter().flatten().find(|told| is_own(&told.pod_ref));
         own.into_iter().flat_map(|pod| &pod.containers).flatten()
     }
 }
@@ -139,9 +146,9 @@ pub fn of_node(node: &Value, [before, after]: [&Summary; 2], now: &str) -> Optio
 
 /// What a pod uses, by two summaries of its node's agent; `None` if they don't say.
 pub fn of_pod(pod: &Value, [before, after]: [&Summary; 2], now: &str) -> Option<Value> {
-    let before: BTreeMap<_, _> = before.containers(meta::uid(pod)).map(|one| (&one.name, one)).collect();
+    let before: BTreeMap<_, _> = before.containers(pod).map(|one| (&one.name, one)).collect();
     let (mut all, mut window) = (Vec::new(), 0);
-    for Container { name, cpu, memory } in after.containers(meta::uid(pod)) {
+    for Container { name, cpu, memory } in after.containers(pod) {
         let earlier = before.get(name).and_then(|earlier| earlier.cpu.as_ref());
         if let Some((usage, time)) = usage([earlier, cpu.as_ref()], memory.as_ref()) {
             window = time;
@@ -188,7 +195,7 @@ mod tests {
             "memory": {"workingSetBytes": 3 << 20}});
         let mut container = usage.clone();
         container["name"] = "c".into();
-        let pods = json!([{"podRef": {"uid": "u"}, "containers": [container, {"name": "new", "cpu": null}]}]);
+        let pods = json!([{"podRef": {"namespace": "a", "name": "p", "uid": "u"}, "containers": [container, {"name": "new", "cpu": null}]}]);
         serde_json::from_value(json!({"node": usage, "pods": pods, "unknown": [{"": 0}]})).expect("a summary")
     }
 
@@ -208,6 +215,18 @@ mod tests {
         let metrics = of_node(&node, [&same, &same], "now").expect("it says");
         assert_eq!([&metrics["usage"]["cpu"], &metrics["window"]], ["7n", "10.000s"]);
         assert_eq!(of_node(&node, [&summary(0, 9), &summary(0, 9)], "now"), None, "no rate is made up");
+    }
+
+    #[test]
+    fn the_mirror_of_a_static_pod_is_known_by_its_name() {
+        let looks = [summary(0, 1), summary(1, 2)];
+        let is_found = |namespace: &str, annotation: &str| {
+            let metadata =
+                json!({"namespace": namespace, "name": "p", "uid": "other", "annotations": {annotation: "u"}});
+            of_pod(&json!({"metadata": metadata}), looks.each_ref(), "now").is_some()
+        };
+        let mirror = "kubernetes.io/config.mirror";
+        assert_eq!([is_found("a", mirror), is_found("b", mirror), is_found("a", "any")], [true, false, false]);
     }
 
     #[test]
