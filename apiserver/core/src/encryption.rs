@@ -4,24 +4,25 @@
 //! all read, and an object that isn't as the first would write it is written anew by any update.
 //!
 //! Invariants
-//!   C1  What was sealed under a key is read again as it was, or not at all; nor can it be put in another object's place.
-//! Source: apiserver `pkg/storage/value/encrypt/aes`, `EncryptionConfiguration`. Absences: CBC and secretbox, which authenticate
-//! less or need another library; the first version of key management services.
+//!   C1  What `aesgcm` or a service sealed is read again as it was, or not at all; nor can it be put in another object's place.
+//!       The other [`cipher`]s promise less, as in Kubernetes.
+//! Source: apiserver `pkg/storage/value/encrypt`, `EncryptionConfiguration`. Absences: the first version of key management services.
 
+mod cipher;
 mod configuration;
 mod envelope;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+use ring::aead::NONCE_LEN;
 use serde_json::Value;
 
+use cipher::Key;
 use envelope::Envelopes;
 pub use envelope::{Sealed, Seed};
 
 const SEALED: &[u8] = b"k8s:enc:";
-const BY_GCM: &str = "k8s:enc:aesgcm:v1:";
 
 /// Random bytes that no two values may share: a nonce, and what a key of an envelope follows from.
 pub type Unique = [u8; NONCE_LEN + 32];
@@ -30,8 +31,8 @@ pub type Unique = [u8; NONCE_LEN + 32];
 enum Provider {
     /// As it is.
     Identity,
-    /// Keys by name; the first writes.
-    Gcm(Vec<(String, LessSafeKey)>),
+    /// Keys of one cipher, which stand in the file; the first writes.
+    Own(Vec<Key>),
     /// Keys that a service looks after.
     Kms(Box<Envelopes>),
 }
@@ -126,26 +127,14 @@ impl Encryption {
     /// If a service's first seed wasn't taken: nothing is written before that.
     #[must_use]
     pub fn seal(&self, key: &str, value: &Bytes, unique: Unique) -> Bytes {
-        let keys = match self.providers(key).first() {
+        let sealed = match self.providers(key).first() {
             None | Some(Provider::Identity) => return value.clone(),
-            Some(Provider::Gcm(keys)) => keys,
-            Some(Provider::Kms(envelopes)) => {
-                let sealed = envelopes.seal(key, value, &unique);
-                assert!(sealed.is_some(), "a value of {} bytes can't be sealed", value.len());
-                return sealed.unwrap_or_default();
-            }
+            Some(Provider::Own(keys)) => keys.first().and_then(|own| own.seal(key, value, &unique)),
+            Some(Provider::Kms(envelopes)) => envelopes.seal(key, value, &unique),
         };
-        // The rest is for envelopes.
-        let Some((unique, _)) = unique.split_first_chunk::<NONCE_LEN>() else { return value.clone() };
-        let Some((name, secret)) = keys.first() else { return value.clone() };
-        let mut sealed = format!("{BY_GCM}{name}:").into_bytes();
-        sealed.extend_from_slice(unique);
-        let mut text = value.to_vec();
-        // Fails for values beyond 64 GiB alone, which no store takes.
-        let sealing = secret.seal_in_place_append_tag(Nonce::assume_unique_for_key(*unique), Aad::from(key), &mut text);
-        assert!(sealing.is_ok(), "a value of {} bytes can't be encrypted", value.len());
-        sealed.append(&mut text);
-        sealed.into()
+        // Else it fails for values beyond 64 GiB alone, which no store takes.
+        assert!(sealed.is_some(), "a value of {} bytes can't be sealed", value.len());
+        sealed.unwrap_or_default()
     }
 
     /// What lies under a key of the store.
@@ -155,33 +144,20 @@ impl Encryption {
     pub fn open(&self, key: &str, stored: Bytes) -> Result<Opened, String> {
         let providers = self.providers(key);
         if !is_sealed(&stored) {
-            let is_stale = matches!(providers.first(), Some(Provider::Gcm(_) | Provider::Kms(_)));
+            let is_stale = matches!(providers.first(), Some(Provider::Own(_) | Provider::Kms(_)));
             return Ok(Opened { bytes: stored, is_stale });
         }
-        for (at, provider) in providers.iter().enumerate() {
-            if let Provider::Kms(envelopes) = provider
-                && let Some((bytes, is_older)) = envelopes.open(key, &stored)
-            {
-                return Ok(Opened { bytes, is_stale: is_older || at > 0 });
-            }
-        }
-        let keys = providers.iter().enumerate().flat_map(|(at, provider)| match provider {
-            Provider::Gcm(keys) => keys.iter().enumerate().map(|(number, key)| (at + number > 0, key)).collect(),
-            Provider::Identity | Provider::Kms(_) => Vec::new(),
+        let opened = providers.iter().enumerate().find_map(|(at, provider)| {
+            let (bytes, is_older) = match provider {
+                Provider::Identity => None,
+                Provider::Own(keys) => {
+                    keys.iter().enumerate().find_map(|(number, own)| Some((own.open(key, &stored)?, number > 0)))
+                }
+                Provider::Kms(envelopes) => envelopes.open(key, &stored),
+            }?;
+            Some(Opened { bytes, is_stale: is_older || at > 0 })
         });
-        for (is_stale, (name, secret)) in keys {
-            let Some(sealed) = stored.strip_prefix(format!("{BY_GCM}{name}:").as_bytes()) else { continue };
-            let Some((unique, text)) = sealed.split_first_chunk::<NONCE_LEN>() else { break };
-            let mut text = text.to_vec();
-            let nonce = Nonce::assume_unique_for_key(*unique);
-            // Another key may have had this name before.
-            if let Ok(opened) = secret.open_in_place(nonce, Aad::from(key), &mut text) {
-                let length = opened.len();
-                text.truncate(length);
-                return Ok(Opened { bytes: text.into(), is_stale });
-            }
-        }
-        Err("no key of the encryption configuration opens it".to_owned())
+        opened.ok_or_else(|| "no key of the encryption configuration opens it".to_owned())
     }
 }
 
@@ -220,6 +196,22 @@ mod tests {
         assert!(new.seal(SECRET, &value, [8; 44]).starts_with(b"k8s:enc:aesgcm:v1:b:"));
         assert!(with(&[("a", 3)]).open(SECRET, sealed).is_err());
         assert_eq!(new.open(SECRET, value.clone()), Ok(Opened { bytes: value, is_stale: true }), "from before");
+    }
+
+    #[test]
+    fn one_cipher_follows_another() {
+        let of = |ciphers: &[&str]| {
+            let keys = json!({"keys": [{"name": "a", "secret": STANDARD.encode([1; 32])}]});
+            let providers: Vec<Value> = ciphers.iter().map(|&cipher| json!({cipher: keys})).collect();
+            let resources = json!([{"resources": ["secrets"], "providers": providers}]);
+            Encryption::parse(&json!({"kind": "EncryptionConfiguration", "resources": resources})).expect("ciphers")
+        };
+        let (all, value) = (of(&["secretbox", "aescbc", "aesgcm"]), Bytes::from_static(b"{}"));
+        for (cipher, is_stale) in [("secretbox", false), ("aescbc", true), ("aesgcm", true)] {
+            let sealed = of(&[cipher]).seal(SECRET, &value, [7; 44]);
+            assert!(sealed.starts_with(format!("k8s:enc:{cipher}:v1:a:").as_bytes()));
+            assert_eq!(all.open(SECRET, sealed), Ok(Opened { bytes: value.clone(), is_stale }));
+        }
     }
 
     #[test]

@@ -7,10 +7,10 @@ use std::time::Duration;
 use api::resources;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ring::aead::{AES_128_GCM, AES_256_GCM, LessSafeKey, UnboundKey};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::cipher::{self, Cipher};
 use super::envelope::Envelopes;
 use super::{Provider, Rule, is_meant};
 
@@ -38,6 +38,8 @@ struct Entry {
 enum Way {
     Identity {},
     Aesgcm { keys: Vec<Key> },
+    Aescbc { keys: Vec<Key> },
+    Secretbox { keys: Vec<Key> },
     Kms { api_version: Option<String>, name: String, endpoint: String, timeout: Option<String> },
 }
 
@@ -93,8 +95,9 @@ fn check_pattern(pattern: &str, earlier: &[Rule]) -> Result<(), String> {
 fn provider<'a>(way: Way, earlier: impl Iterator<Item = &'a Rule>) -> Result<Provider, String> {
     match way {
         Way::Identity {} => Ok(Provider::Identity),
-        Way::Aesgcm { keys } if keys.is_empty() => Err("aesgcm needs a key".to_owned()),
-        Way::Aesgcm { keys } => keys.into_iter().map(key).collect::<Result<_, _>>().map(Provider::Gcm),
+        Way::Aesgcm { keys } => own(Cipher::Gcm, &keys),
+        Way::Aescbc { keys } => own(Cipher::Cbc, &keys),
+        Way::Secretbox { keys } => own(Cipher::Secretbox, &keys),
         Way::Kms { api_version, name, endpoint, timeout } => {
             if api_version.as_deref() != Some("v2") {
                 return Err("of kms only apiVersion v2 is offered".to_owned());
@@ -118,17 +121,24 @@ fn positive(time: &str) -> Option<Duration> {
     time.parse().ok().filter(jiff::SignedDuration::is_positive).map(jiff::SignedDuration::unsigned_abs)
 }
 
-fn key(Key { name, secret }: Key) -> Result<(String, LessSafeKey), String> {
-    if name.is_empty() || name.contains(':') {
-        return Err("a key needs a name, without colons".to_owned());
+fn own(cipher: Cipher, keys: &[Key]) -> Result<Provider, String> {
+    if keys.is_empty() {
+        return Err("it needs a key".to_owned());
     }
-    let secret =
-        STANDARD.decode(secret).map_err(|error| format!("the secret of key {name:?} is not base64: {error}"))?;
-    let algorithm = if secret.len() == 16 { &AES_128_GCM } else { &AES_256_GCM };
-    match UnboundKey::new(algorithm, &secret) {
-        Ok(unbound) => Ok((name, LessSafeKey::new(unbound))),
-        Err(_) => Err(format!("key {name:?} has {} bytes: 16 or 32 are needed", secret.len())),
+    let mut read = Vec::new();
+    for (at, Key { name, secret }) in keys.iter().enumerate() {
+        if name.is_empty() || name.contains(':') {
+            return Err("a key needs a name, without colons".to_owned());
+        }
+        // One in 256 of the other's values would have a good padding by chance, and open as rubbish.
+        if cipher == Cipher::Cbc && keys.iter().take(at).any(|earlier| earlier.name == *name) {
+            return Err(format!("two keys are called {name:?}, and aescbc can't tell which has sealed a value"));
+        }
+        let secret =
+            STANDARD.decode(secret).map_err(|error| format!("the secret of key {name:?} is not base64: {error}"))?;
+        read.push(cipher::Key::new(cipher, name, secret)?);
     }
+    Ok(Provider::Own(read))
 }
 
 #[cfg(test)]
@@ -166,6 +176,7 @@ mod tests {
         let of = |providers: Value| refusal(&[json!({"resources": ["secrets"], "providers": providers})]);
         let kms = |endpoint, timeout| json!({"kms": {"apiVersion": "v2", "name": "k", "endpoint": endpoint, "timeout": timeout}});
         let short = json!({"keys": [{"name": "a", "secret": "YWJj"}]});
+        let good = json!({"name": "a", "secret": STANDARD.encode([1; 16])});
         assert_eq!(of(json!([kms("unix:///a", "1.5s"), {"identity": {}}])), "");
         for (providers, why) in [
             (json!([{"aesgcm": short}]), r#"resources[0].providers[0]: key "a" has 3 bytes: 16 or 32 are needed"#),
@@ -173,7 +184,9 @@ mod tests {
                 json!([{"identity": {}, "aesgcm": short}]),
                 "resources[0].providers[0]: invalid value: map, expected map with a single key",
             ),
-            (json!([{"aescbc": short}]), "unknown variant `aescbc`"),
+            (json!([{"secretbox": short}]), "has 3 bytes: 32 are needed"),
+            (json!([{"aescbc": {"keys": [good, good]}}]), r#"two keys are called "a""#),
+            (json!([{"aesctr": short}]), "unknown variant `aesctr`"),
             (json!([{"kms": {"name": "k", "endpoint": "unix:///a"}}]), "only apiVersion v2"),
             (json!([kms("unix:///a", "0s")]), "positive"),
             (json!([kms("unix:///a", "1s"), kms("unix:///b", "1s")]), "providers[1]: another service"),
