@@ -5,6 +5,7 @@
 //! of the store, if one is to run here.
 
 mod authentication;
+mod authorization;
 mod serving;
 pub(crate) mod stand_in;
 
@@ -16,11 +17,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver_server::{
-    AuditLog, Authorization, Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, RuntimeConfig, StoreConfig,
-    StoreTls,
+    AuditLog, Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, RuntimeConfig, StoreConfig, StoreTls,
 };
-use authentication::{AuthenticationArgs, webhook};
-use clap::{ArgAction, Args, FromArgMatches as _, ValueEnum};
+use authentication::AuthenticationArgs;
+use authorization::AuthorizationArgs;
+use clap::{ArgAction, Args, FromArgMatches as _};
 use serving::{Serving, ServingArgs};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -55,15 +56,8 @@ pub(crate) struct ServerArgs {
     client_ca_file: Option<PathBuf>,
     #[command(flatten)]
     authentication: AuthenticationArgs,
-    /// Who may do what: by roles and, for nodes, by what their pods need; or everybody everything
-    #[arg(long, value_name = "MODES", default_value = "Node,RBAC", value_delimiter = ',')]
-    authorization_mode: Vec<Authorizer>,
-    /// Who is asked what a user may do when nobody here allows it, as a kubeconfig
-    #[arg(long, value_name = "FILE")]
-    authorization_webhook_config_file: Option<PathBuf>,
-    /// Version of the SubjectAccessReviews that he is asked by
-    #[arg(long, value_name = "VERSION", default_value = "v1beta1", value_parser = ["v1", "v1beta1"])]
-    authorization_webhook_version: String,
+    #[command(flatten)]
+    authorization: AuthorizationArgs,
     /// Alpha and beta versions to switch on or off, as `api/alpha=false,resource.k8s.io/v1beta1=false`. Unless it says so all are
     /// served, and none under the name kube-apiserver
     #[arg(long, value_name = "KEY=BOOL,…")]
@@ -193,38 +187,7 @@ pub(crate) fn read_flags(command: clap::Command, arguments: Vec<String>) -> Resu
     Ok((ServerArgs { stands_in, flags, ..ServerArgs::from_arg_matches(own)? }, words))
 }
 
-/// Those of `--authorization-mode`, in their order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-#[value(rename_all = "verbatim")]
-enum Authorizer {
-    Node,
-    #[value(name = "RBAC")]
-    Roles,
-    Webhook,
-    AlwaysAllow,
-}
-
 impl ServerArgs {
-    /// Neither of those here refuses for good, so their order says nothing. A webhook may, and so must come last.
-    fn authorization(&self) -> Result<Authorization> {
-        use Authorizer::{AlwaysAllow, Node, Roles, Webhook};
-        let mut here = self.authorization_mode.as_slice();
-        if let [before @ .., Webhook] = here {
-            let needs = "--authorization-mode has Webhook, which needs --authorization-webhook-config-file";
-            ensure!(self.authorization_webhook_config_file.is_some(), needs);
-            here = before;
-        }
-        match here {
-            [AlwaysAllow] if self.authorization_webhook_config_file.is_some() => {
-                bail!("with AlwaysAllow nobody would ask the webhook: say --authorization-mode=Node,RBAC,Webhook")
-            }
-            [AlwaysAllow] => Ok(Authorization::AlwaysAllow),
-            [Roles] => Ok(Authorization::Roles),
-            [Node, Roles] | [Roles, Node] => Ok(Authorization::NodeAndRoles),
-            _ => bail!("--authorization-mode is AlwaysAllow, RBAC or Node,RBAC, and may end in Webhook"),
-        }
-    }
-
     fn runtime_config(&self) -> Result<RuntimeConfig> {
         let said = self.runtime_config.join(",");
         // Of a key that stands twice the later counts.
@@ -292,7 +255,7 @@ fn connections_max(asked: u32) -> Result<usize> {
 fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
     let services = args.service_cluster_ip_range.first().context("--service-cluster-ip-range is empty")?;
     let (authorization, runtime_config, plugins_off) =
-        (args.authorization()?, args.runtime_config()?, args.plugins_off()?);
+        (args.authorization.settings()?, args.runtime_config()?, args.plugins_off()?);
     let Serving { listen, advertise, certificate } = args.serving.settings(*services)?;
     Ok(Config {
         listen,
@@ -300,11 +263,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         tls_cert: certificate.cert,
         tls_key: certificate.key,
         client_ca: args.client_ca_file.clone(),
-        authentication: args.authentication.settings(authorization),
-        authorization_webhook: webhook(
-            args.authorization_webhook_config_file.as_ref(),
-            &args.authorization_webhook_version,
-        ),
+        authentication: args.authentication.settings(&authorization),
         authorization,
         runtime_config,
         plugins_off,

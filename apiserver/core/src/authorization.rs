@@ -1,11 +1,12 @@
 //! Who may do what: what a request wants to do, and how a refusal reads.
 //!
 //! [`rbac`] answers from roles and bindings, which [`bootstrap`] gives a new cluster; [`node`] keeps nodes to what
-//! their pods need. Each may allow; what nobody allows is refused. [`impersonation`] and [`devices`] say which further
-//! rights a request takes.
+//! their pods need; the [`configuration`] says in which order they and others are asked. What nobody allows is refused.
+//! [`impersonation`] and [`devices`] say which further rights a request takes.
 //! Source: apiserver `pkg/endpoints/request/requestinfo.go`, `pkg/endpoints/handlers/responsewriters/errors.go`.
 
 pub mod bootstrap;
+pub mod configuration;
 pub mod devices;
 pub mod impersonation;
 pub mod node;
@@ -15,7 +16,7 @@ mod selector;
 use std::borrow::Cow;
 
 use api::selector::fields;
-use api::status::Status;
+use api::status::{Status, aggregate};
 use serde_json::{Value, json};
 
 pub use self::selector::Selector;
@@ -24,25 +25,51 @@ use crate::options::Query;
 use crate::request::ResourcePath;
 use crate::user::User;
 
-/// Why somebody isn't let do something.
-#[derive(Debug, Clone)]
-pub enum Denial {
-    /// Nobody allows it.
-    Forbidden(String),
-    /// Who is asked outside is against it.
-    Denied(String),
-    /// He has given no answer of use. A client gives up upon 403, and tries again upon 500.
-    Unanswered(String),
+/// Why somebody isn't let do something, by one authorizer or by several in turn. By default nobody has an opinion.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Denial {
+    /// What they have said, a line each; often nothing.
+    pub reason: String,
+    /// One is against it, and nobody behind him is asked.
+    pub is_final: bool,
+    /// Of those who have given no answer of use.
+    pub faults: Vec<String>,
 }
 
 impl Denial {
-    /// What the user is answered.
+    /// That of one who doesn't allow it, and leaves it to others.
+    #[must_use]
+    pub fn because(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), ..Self::default() }
+    }
+
+    /// That of one who has given no answer of use.
+    #[must_use]
+    pub fn unanswered(fault: impl Into<String>, is_final: bool) -> Self {
+        Self { reason: String::new(), is_final, faults: vec![fault.into()] }
+    }
+
+    /// Takes in what the next authorizer says; the decision, if he has made it. Source: apiserver `pkg/authorization/union`.
+    pub fn hear(&mut self, opinion: Result<String, Self>) -> Option<Result<String, Self>> {
+        let Err(Self { reason, is_final: false, faults }) = opinion else { return Some(opinion) };
+        if !self.reason.is_empty() && !reason.is_empty() {
+            self.reason.push('\n');
+        }
+        self.reason.push_str(&reason);
+        self.faults.extend(faults);
+        None
+    }
+
+    /// The faults in one text; empty if there are none.
+    #[must_use]
+    pub fn error(&self) -> String {
+        if self.faults.is_empty() { String::new() } else { aggregate(&self.faults) }
+    }
+
+    /// What the user is answered. A client gives up upon 403, and tries again upon 500.
     #[must_use]
     pub fn refusal(self, user: &User, wanted: &Attributes<'_>) -> Status {
-        match self {
-            Self::Forbidden(why) | Self::Denied(why) => wanted.refusal(user, &why),
-            Self::Unanswered(why) => Status::internal(why),
-        }
+        if self.faults.is_empty() { wanted.refusal(user, &self.reason) } else { Status::internal(self.error()) }
     }
 }
 

@@ -1,6 +1,9 @@
 //! Files of settings, read strictly: a field that is misspelt would leave open what it was meant to close.
 
-use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+use serde::Deserialize as _;
+use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde_json::Value;
 
 /// What a file of a kind says, in any `apiVersion`. As for Go, what is null isn't there.
@@ -35,4 +38,11 @@ pub(crate) fn each<T>(place: &str, list: &[T], check: impl Fn(&T, &[T]) -> Resul
 /// Tells a fault unless something holds.
 pub(crate) fn demand(holds: bool, fault: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(fault.to_owned()) }
+}
+
+/// A field that holds a time as Go writes it, such as `1m30s`.
+pub(crate) fn duration<'de, D: Deserializer<'de>>(field: D) -> Result<Duration, D::Error> {
+    let text = String::deserialize(field)?;
+    let nanos = api::time::duration_nanos(&text).and_then(|nanos| u64::try_from(nanos).ok());
+    nanos.map(Duration::from_nanos).ok_or_else(|| D::Error::custom(format!("{text:?} is no time such as 30s")))
 }

@@ -1,7 +1,10 @@
 //! Whether a request may be answered: who it is really for, and what that user may do.
 //!
-//! Decisions are made in `apiserver_core::authorization`, from copies of the roles and of what nodes' pods need.
+//! Decisions are made in `apiserver_core::authorization`, from copies of the roles and of what nodes' pods need, or by those of the
+//! [`chain`] who are outside.
 //! Source: apiserver `pkg/endpoints/filters/{authorization,impersonation}.go`.
+
+mod chain;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +22,11 @@ use parking_lot::RwLock;
 use serde_json::{Value, json};
 use tokio::sync::SetOnce;
 
+pub(crate) use self::chain::{Chain, look_after};
+use self::chain::{Link, Outside};
 use crate::app::App;
-use crate::config::Authorization;
 use crate::follow::{Follower, Seen};
 use crate::large;
-use crate::remote::Remote;
 use crate::router::Target;
 use crate::storage::StorageError;
 
@@ -32,13 +35,23 @@ pub(crate) const RBAC: &str = "rbac.authorization.k8s.io";
 /// How long a node waits for what its pods need to be read, after a start.
 const RELATIONS_WAIT: Duration = Duration::from_secs(30);
 
-/// Roles, and what nodes' pods need.
+/// Who is asked, and what those within the server go by.
 pub(crate) struct Access {
+    chain: RwLock<Arc<Chain>>,
     policy: Arc<RwLock<Policy>>,
     /// They take all pods to know, which only nodes wait for. `None`: nodes have their roles alone.
     relations: Option<Arc<SetOnce<Arc<RwLock<Relations>>>>>,
-    /// Somebody outside, who is asked last.
-    outside: Option<Remote>,
+}
+
+/// What a user may do in a namespace, as far as the authorizers can list that.
+pub(crate) struct Listed {
+    /// By roles, if they count.
+    pub(crate) rights: Option<Rights>,
+    pub(crate) is_everything: bool,
+    /// Those who can't.
+    pub(crate) silent: Vec<&'static str>,
+    /// As [`Policy::missing_roles`].
+    pub(crate) missing_roles: Vec<String>,
 }
 
 fn kinds(names: &[(&str, &str)]) -> Vec<&'static Resource> {
@@ -62,15 +75,8 @@ fn take_need(relations: &mut Relations, seen: &Seen<'_>) {
 }
 
 impl Access {
-    /// Reads the roles, and begins to read what nodes' pods need; both are kept up to date from then on. `None` if nobody decides.
-    pub(crate) async fn new(
-        mode: Authorization,
-        follower: Follower,
-        outside: Option<Remote>,
-    ) -> Result<Option<Self>, StorageError> {
-        if mode == Authorization::AlwaysAllow {
-            return Ok(None);
-        }
+    /// Reads the roles, and begins to read what nodes' pods need; both are kept up to date from then on.
+    pub(crate) async fn new(chain: Chain, follower: Follower) -> Result<Self, StorageError> {
         let roles = ["clusterroles", "clusterrolebindings", "roles", "rolebindings"].map(|name| (RBAC, name));
         let policy = follower.clone().follow(kinds(&roles), take_role).await?;
         let related = [
@@ -81,81 +87,124 @@ impl Access {
         ];
         let mut related = kinds(&related);
         related.extend(resources::find("certificates.k8s.io", "v1beta1", "podcertificaterequests"));
-        let relations = (mode == Authorization::NodeAndRoles).then(|| follower.follow_later(related, take_need));
-        Ok(Some(Self { policy, relations, outside }))
+        let relations = chain.has(&Link::Node).then(|| follower.follow_later(related, take_need));
+        Ok(Self { chain: RwLock::new(Arc::new(chain)), policy, relations })
     }
 
-    /// Why a user may do this, or why not; either may be empty.
-    pub(crate) fn judge(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, String> {
+    fn chain(&self) -> Arc<Chain> {
+        self.chain.read().clone()
+    }
+
+    /// Whether roles allow anything.
+    pub(crate) fn heeds_roles(&self) -> bool {
+        self.chain.read().has(&Link::Roles)
+    }
+
+    /// Why a user may do this, or why not; either may be empty. `None` if that takes [`Self::judge`], which may wait.
+    pub(crate) fn judge_at_once(&self, user: &User, wanted: &Attributes<'_>) -> Option<Result<String, Denial>> {
         if user.is_master() {
-            return Ok(String::new());
+            return Some(Ok(String::new()));
         }
-        let mut why_not = String::new();
-        if let Some((node, relations)) = node::name_of(user).zip(self.relations.as_ref()) {
-            match relations.get().map(|relations| relations.read().allows(node, wanted)) {
-                Some(Ok(())) => return Ok(String::new()),
-                Some(Err(why)) => why_not = why,
-                None => why_not = "what the pods of nodes need has not been read yet".to_owned(),
+        // Asked first: they may be read by the time that he is refused for the lack of them.
+        let (is_early, mut denial) = (self.unread_for(user).is_some(), Denial::default());
+        for link in &self.chain.read().links {
+            if let Some(decision) = denial.hear(self.opinion(link, user, wanted).ok()?) {
+                return Some(decision);
             }
         }
+        (!is_early).then_some(Err(denial))
+    }
+
+    /// Why a user may do this, or why not.
+    pub(crate) async fn judge(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
+        match self.judge_at_once(user, wanted) {
+            Some(decision) => decision,
+            None => Box::pin(self.ask_all(user, wanted)).await,
+        }
+    }
+
+    async fn ask_all(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
+        if let Some(unread) = self.unread_for(user) {
+            // If it takes too long, the refusal says so.
+            let _ = tokio::time::timeout(RELATIONS_WAIT, unread.wait()).await;
+        }
+        let mut denial = Denial::default();
+        for link in &self.chain().links {
+            let opinion = match self.opinion(link, user, wanted) {
+                Ok(opinion) => opinion,
+                Err(outside) => outside.judge(user, wanted).await,
+            };
+            if let Some(decision) = denial.hear(opinion) {
+                return decision;
+            }
+        }
+        Err(denial)
+    }
+
+    /// What nodes' pods need, if the user is a node and that is still being read.
+    fn unread_for(&self, user: &User) -> Option<&SetOnce<Arc<RwLock<Relations>>>> {
+        self.relations.as_deref().filter(|relations| !relations.initialized() && node::name_of(user).is_some())
+    }
+
+    /// What an authorizer within the server says; of one outside, who is to be asked.
+    fn opinion<'l>(
+        &self,
+        link: &'l Link,
+        user: &User,
+        wanted: &Attributes<'_>,
+    ) -> Result<Result<String, Denial>, &'l Outside> {
+        let opinion = match link {
+            Link::Node => self.by_needs(user, wanted),
+            Link::Roles => self.by_roles(user, wanted),
+            Link::AlwaysAllow => Ok(String::new()),
+            Link::AlwaysDeny => Err("Everything is forbidden.".to_owned()),
+            Link::Outside(outside) => return Err(outside),
+        };
+        Ok(opinion.map_err(Denial::because))
+    }
+
+    fn by_needs(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, String> {
+        let (node, relations) = node::name_of(user).zip(self.relations.as_ref()).ok_or_else(String::new)?;
+        let relations = relations.get().ok_or("what the pods of nodes need has not been read yet")?;
+        relations.read().allows(node, wanted).map(|()| String::new())
+    }
+
+    fn by_roles(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, String> {
         let policy = self.policy.read();
         policy.allows(user, wanted).ok_or_else(|| match &policy.missing_roles(user, wanted.namespace)[..] {
-            [] => why_not,
-            missing if why_not.is_empty() => format!("RBAC: {}", aggregate(missing)),
-            missing => format!("{why_not}\nRBAC: {}", aggregate(missing)),
+            [] => String::new(),
+            missing => format!("RBAC: {}", aggregate(missing)),
         })
     }
 
-    /// As [`Access::judge`], but refuses no node for what hasn't been read yet.
-    async fn judge_informed(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, String> {
-        let judged = self.judge(user, wanted);
-        let may_be_early = judged.is_err() && node::name_of(user).is_some();
-        let Some(unread) = self.relations.as_ref().filter(|relations| may_be_early && !relations.initialized()) else {
-            return judged;
-        };
-        // If it takes too long, the refusal says so.
-        let _ = tokio::time::timeout(RELATIONS_WAIT, unread.wait()).await;
-        self.judge(user, wanted)
-    }
-
-    /// All that a user may do in a namespace.
-    pub(crate) fn rights(&self, user: &User, namespace: &str) -> Rights {
-        self.policy.read().rights(user, namespace)
-    }
-
-    /// As [`Policy::missing_roles`].
-    pub(crate) fn missing_roles(&self, user: &User, namespace: &str) -> Vec<String> {
-        self.policy.read().missing_roles(user, namespace)
-    }
-}
-
-/// Why a user may do this, or why not, as far as it is known here. Without authorizers everybody may do everything.
-pub(crate) fn judge(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, String> {
-    app.access.as_ref().map_or_else(|| Ok(String::new()), |access| access.judge(user, wanted))
-}
-
-/// Who is asked last, if anybody is.
-pub(crate) fn outside(app: &App) -> Option<&Remote> {
-    app.access.as_ref()?.outside.as_ref()
-}
-
-/// Why a user may do this, or why not; who is outside is asked if nobody here allows it.
-pub(crate) async fn judge_or_ask(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
-    let Some(access) = &app.access else { return Ok(String::new()) };
-    match (access.judge_informed(user, wanted).await, &access.outside) {
-        (Err(_), Some(outside)) => Box::pin(outside.judge(user, wanted.to_review())).await,
-        (judged, _) => judged.map_err(Denial::Forbidden),
+    pub(crate) fn list(&self, user: &User, namespace: &str) -> Listed {
+        let mut listed = Listed { rights: None, is_everything: false, silent: Vec::new(), missing_roles: Vec::new() };
+        for link in &self.chain().links {
+            match link {
+                Link::Node => listed.silent.extend(node::name_of(user).map(|_| "node")),
+                Link::Roles => {
+                    let policy = self.policy.read();
+                    listed.rights = Some(policy.rights(user, namespace));
+                    listed.missing_roles = policy.missing_roles(user, namespace);
+                }
+                Link::AlwaysAllow => listed.is_everything = true,
+                Link::AlwaysDeny => {}
+                Link::Outside(_) if listed.silent.contains(&"webhook") => {}
+                Link::Outside(_) => listed.silent.push("webhook"),
+            }
+        }
+        listed
     }
 }
 
 /// Refuses what a user may not do.
 pub(crate) async fn demand(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<(), Status> {
-    judge_or_ask(app, user, wanted).await.map(drop).map_err(|denial| denial.refusal(user, wanted))
+    app.access.judge(user, wanted).await.map(drop).map_err(|denial| denial.refusal(user, wanted))
 }
 
 /// Refuses a request that its user may not make; else returns why he may.
 pub(crate) async fn authorize(app: &App, user: &User, wanted: &Attributes<'_>) -> Result<String, Status> {
-    let why = judge_or_ask(app, user, wanted).await.map_err(|denial| denial.refusal(user, wanted))?;
+    let why = app.access.judge(user, wanted).await.map_err(|denial| denial.refusal(user, wanted))?;
     if let Some(verb) = further_verb(wanted) {
         demand(app, user, &Attributes { verb, ..wanted.clone() }).await?;
     }
@@ -238,10 +287,10 @@ pub(crate) async fn check_grant(
     old: &Value,
     new: &Value,
 ) -> Result<(), Status> {
-    let resource = target.resource;
-    let Some(access) = app.access.as_ref().filter(|_| !user.is_master()) else {
+    let (resource, access) = (target.resource, &app.access);
+    if user.is_master() {
         return Ok(());
-    };
+    }
     // A role is aggregated into others by its labels, and kept from being restored by an annotation.
     if ["/rules", "/aggregationRule", "/roleRef", "/subjects", "/metadata/labels", "/metadata/annotations"]
         .iter()
@@ -261,7 +310,7 @@ pub(crate) async fn check_grant(
     };
     let wanted =
         Attributes { verb, group: RBAC, resource: asked, namespace, name: name.into(), ..Attributes::default() };
-    if judge_or_ask(app, user, &wanted).await.is_ok() {
+    if access.judge(user, &wanted).await.is_ok() {
         return Ok(());
     }
     let refuse = |why: &str| Err(Status::forbidden(resource.group, resource.name, meta::name(new), why));
@@ -301,7 +350,7 @@ pub(crate) async fn check_grant(
 async fn uncovered(access: &Access, user: &User, namespace: &str, given: &[Rule]) -> Result<Vec<Rule>, Status> {
     /// Some milliseconds' worth.
     const EFFORT_USUAL: usize = 1 << 20;
-    let rights = || access.rights(user, namespace);
+    let rights = || access.policy.read().rights(user, namespace);
     if rights().effort(given) > EFFORT_USUAL {
         large::meet(large::BYTES_MIN).await?;
     }

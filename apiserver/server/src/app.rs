@@ -38,8 +38,7 @@ pub(crate) struct App {
     pub(crate) storage: Storage,
     pub(crate) hub: Arc<Hub>,
     pub(crate) tokens: Tokens,
-    /// `None`: everybody may do everything.
-    pub(crate) access: Option<Access>,
+    pub(crate) access: Access,
     /// What admission looks at.
     pub(crate) known: Arc<RwLock<Known>>,
     pub(crate) plugins: Plugins,
@@ -77,7 +76,7 @@ pub(crate) struct App {
 pub(crate) struct Gate {
     pub(crate) tokens: Tokens,
     pub(crate) certificates: Certificates,
-    pub(crate) access: Option<Access>,
+    pub(crate) access: Access,
     pub(crate) known: Arc<RwLock<Known>>,
     pub(crate) plugins: Plugins,
     pub(crate) definitions: Arc<RwLock<Definitions>>,

@@ -50,7 +50,7 @@ pub(crate) async fn run(app: &Arc<App>) -> Result<Upkeep, Status> {
     namespaces(app).await?;
     priority_classes(app).await?;
     flow_control(app).await?;
-    if app.access.is_some() {
+    if app.access.heeds_roles() {
         crate::roles::ensure(app).await?;
     }
     let metadata = json!({"name": legacy_token::TRACKING, "namespace": "kube-system"});

@@ -10,7 +10,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use apiserver_core::user::User;
 use parking_lot::{Mutex, RwLock};
@@ -21,10 +20,8 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::app::{App, unix_now};
 use crate::config::{Config, KubeletClient};
+use crate::reload::LOOK_EVERY;
 use crate::{authn, front_proxy};
-
-/// Between looks at the files.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// What the files said when they were last of use.
 pub(crate) struct Certificates {

@@ -12,14 +12,14 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::Access;
+use crate::access::{self, Access, Chain};
 use crate::admission::{Known, Plugins};
 use crate::aggregation::{self, Aggregation};
 use crate::app::{App, Gate};
 use crate::audit::Audit;
 use crate::authn::StaticTokens;
 use crate::certificates::{self, Certificates, Contents};
-use crate::config::{Authentication, Config, ConfigError, Providers};
+use crate::config::{Authentication, Config, ConfigError};
 use crate::definitions::{self, Definitions};
 use crate::follow::Follower;
 use crate::http::{self, BoxError};
@@ -105,10 +105,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let (files, certificates) = (Contents::read(&config).await, Certificates::read(&config)?);
     let tokens = tokens(&config.authentication).await?;
     let plugins = config.admission.as_deref().map(Plugins::read).transpose()?.unwrap_or_default();
-    let outside = match &config.authorization_webhook {
-        None => None,
-        Some(webhook) => Some(Remote::new("authorization webhook", webhook).await?),
-    };
+    let chain = Chain::read(&config.authorization).await?;
     let listener = transport::tcp::listen(config.listen)
         .await
         .map_err(|source| StartError::Listen { address: config.listen, source })?;
@@ -127,7 +124,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     tokio::spawn(compact::run(storage.clone(), hub.clone(), config.compact_every, shutdown.clone()));
     let follower = Follower::new(storage.clone(), hub.clone(), ended.clone());
     let unread = |error: StorageError| StartError::Store(error.to_string());
-    let access = Access::new(config.authorization, follower.clone(), outside).await.map_err(unread)?;
+    let access = Access::new(chain, follower.clone()).await.map_err(unread)?;
     let definitions = Definitions::follow(follower.clone()).await.map_err(unread)?;
     let aggregation = Aggregation::follow(follower.clone()).await.map_err(unread)?;
     let seats = Seats::follow(config.requests_max, follower.clone()).await.map_err(unread)?;
@@ -140,9 +137,8 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     tokio::spawn(aggregation::look_after(app.clone()));
     tokio::spawn(metrics::look_after(app.clone()));
     tokio::spawn(certificates::look_after(app.clone(), files));
-    if let Some(Providers::File(file)) = &app.config.authentication.providers {
-        tokio::spawn(providers::look_after(app.clone(), file.clone()));
-    }
+    tokio::spawn(providers::look_after(app.clone()));
+    tokio::spawn(access::look_after(app.clone()));
     let (served, kept) = (app.clone(), app.clone());
     let serving = tokio::spawn(async move {
         let _running = running;
@@ -169,7 +165,7 @@ async fn tokens(settings: &Authentication) -> Result<Tokens, StartError> {
     let issuer = issuer.map_err(|e| StartError::Keys(Box::new(e)))?;
     let remote = match &settings.webhook {
         None => None,
-        Some(webhook) => Some(Remote::new("token webhook", webhook).await?),
+        Some(webhook) => Some(Remote::of_tokens(webhook).await?),
     };
     Ok(Tokens::new(fixed, issuer, settings.bootstrap_tokens, Believed::read(settings)?, remote))
 }

@@ -10,13 +10,14 @@ pub use api::cidr::Cidr;
 use api::cidr::Family;
 use api::decode::{self, Validation};
 pub use apiserver_core::admission::Plugin;
+pub use apiserver_core::authorization::configuration::{Authorizer, Webhook as AuthorizingWebhook};
 pub use apiserver_core::runtime_config::RuntimeConfig;
 use bytes::Bytes;
 use kube::config::Kubeconfig;
 use serde_json::Value;
 use tower::util::BoxCloneSyncService;
 
-/// Settings of an apiserver. Read once; only files of certificates and of providers are looked at again.
+/// Settings of an apiserver. Read once; only files of certificates, of providers and of authorizers are looked at again.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Address and port to serve HTTPS on.
@@ -33,8 +34,6 @@ pub struct Config {
     pub authentication: Authentication,
     /// Who may do what.
     pub authorization: Authorization,
-    /// Who is asked what a user may do when nobody here allows it.
-    pub authorization_webhook: Option<Webhook>,
     /// Which alpha and beta versions are served.
     pub runtime_config: RuntimeConfig,
     /// Admission plugins that are off.
@@ -137,7 +136,7 @@ pub struct OidcProvider {
     pub algorithms: Vec<String>,
 }
 
-/// Somebody outside who answers reviews.
+/// Somebody outside who answers reviews of tokens.
 #[derive(Debug, Clone)]
 pub struct Webhook {
     /// Where he is and how he is spoken to, as a kubeconfig; its server is the whole URL.
@@ -176,15 +175,13 @@ pub struct AuditLog {
     pub days_max: u32,
 }
 
-/// Who decides whether a request may be answered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Where it is said who decides whether a request may be answered.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Authorization {
-    /// Nobody: whoever is known may do everything.
-    AlwaysAllow,
-    /// Roles, for nodes too.
-    Roles,
-    /// Roles, and for nodes what their pods need.
-    NodeAndRoles,
+    /// These are asked in turn.
+    Chain(Vec<Authorizer>),
+    /// In an `AuthorizationConfiguration`, whose webhooks may change while the server runs.
+    File(PathBuf),
 }
 
 /// Tokens of service accounts.
@@ -281,11 +278,16 @@ impl ConfigError {
     pub(crate) fn of(setting: &'static str, why: String) -> Self {
         Self { setting, why }
     }
+
+    /// The same of one that a file holds.
+    pub(crate) fn of_file(setting: &'static str, file: &Path, why: impl std::fmt::Display) -> Self {
+        Self { setting, why: format!("{}: {why}", file.display()) }
+    }
 }
 
 /// The object that a file holds, in YAML or JSON.
 pub(crate) fn read_yaml(setting: &'static str, file: &Path) -> Result<Value, ConfigError> {
-    let refuse = |why: &dyn std::fmt::Display| ConfigError::of(setting, format!("{}: {why}", file.display()));
+    let refuse = |why: &dyn std::fmt::Display| ConfigError::of_file(setting, file, why);
     let bytes = std::fs::read(file).map_err(|error| refuse(&error))?;
     decode::yaml(&bytes, None, Validation::Ignore).map(|read| read.object).map_err(|error| refuse(&error))
 }

@@ -34,13 +34,8 @@ pub(crate) async fn check(app: &App, call: &Call, target: &Target, old: &Value, 
 }
 
 async fn may(app: &App, user: &User, verb: &str, [group, resource, namespace, name]: [&str; 4]) -> bool {
-    access::judge_or_ask(
-        app,
-        user,
-        &Attributes { verb, group, resource, namespace, name: name.into(), ..Attributes::default() },
-    )
-    .await
-    .is_ok()
+    let wanted = Attributes { verb, group, resource, namespace, name: name.into(), ..Attributes::default() };
+    app.access.judge(user, &wanted).await.is_ok()
 }
 
 /// Quotas take a claim's word that a pod is charged for its devices, so only schedulers may say so. Kubernetes looks for the pod

@@ -54,6 +54,7 @@ mod proxy;
 mod quotas;
 mod read;
 mod recent;
+mod reload;
 mod remote;
 mod review;
 mod roles;
@@ -75,8 +76,9 @@ mod written;
 
 pub use client::{Apiserver, StartError, start};
 pub use config::{
-    AccountTokens, AuditLog, Authentication, Authorization, Cidr, Config, ConfigError, FrontProxy, KubeletClient,
-    MemberCalls, MemberTxn, OidcProvider, Plugin, Providers, RuntimeConfig, StoreConfig, StoreTls, Webhook,
+    AccountTokens, AuditLog, Authentication, Authorization, Authorizer, AuthorizingWebhook, Cidr, Config, ConfigError,
+    FrontProxy, KubeletClient, MemberCalls, MemberTxn, OidcProvider, Plugin, Providers, RuntimeConfig, StoreConfig,
+    StoreTls, Webhook,
 };
 pub use scheduler::{Asked, QUESTIONS_PATH};
 pub use transport::tls::TlsError;

@@ -1,7 +1,6 @@
 //! The providers of identities that are believed now, and where strangers are let in.
 //!
-//! Flags are turned into the file that says the same, as by kube-apiserver. A file is followed: one that is at fault stops the
-//! start, and later leaves all as it was.
+//! Flags are turned into the file that says the same, as by kube-apiserver. A file is followed ([`reload`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,9 +12,9 @@ use parking_lot::RwLock;
 use serde_json::{Value, json};
 
 use crate::app::{App, unix_now};
-use crate::certificates::LOOK_EVERY;
 use crate::config::{Authentication, ConfigError, OidcProvider, Providers, read_yaml};
 use crate::oidc::Provider;
+use crate::reload;
 
 const SETTING: &str = "authentication";
 /// By which a provider may sign: that of a file by all, that of flags by those that they name.
@@ -55,7 +54,7 @@ impl Believed {
 
     fn take_file(&self, file: &Path, said: Value, settings: &Authentication) -> Result<(), ConfigError> {
         let taken = self.take(said, &ALGORITHMS.map(str::to_owned), settings);
-        taken.map_err(|why| ConfigError::of(SETTING, format!("{}: {why}", file.display())))
+        taken.map_err(|why| ConfigError::of_file(SETTING, file, why))
     }
 
     fn take(&self, said: Value, algorithms: &[String], settings: &Authentication) -> Result<(), String> {
@@ -101,23 +100,15 @@ impl Reading {
     }
 }
 
-/// Follows the file until shutdown. Each fault is told once.
-pub(crate) async fn look_after(app: Arc<App>, file: PathBuf) {
-    let (believed, mut last_fault) = (&app.tokens.believed, None);
-    while app.shutdown.run_until_cancelled(tokio::time::sleep(LOOK_EVERY)).await.is_some() {
-        let taken = read_yaml(SETTING, &file).and_then(|said| {
-            if said != believed.now.read().said {
-                believed.take_file(&file, said, &app.config.authentication)?;
-                tracing::info!(file = %file.display(), "the settings of authentication have changed");
-            }
-            Ok(())
-        });
-        let fault = taken.err().map(|error| error.to_string());
-        if let Some(fault) = fault.as_ref().filter(|_| fault != last_fault) {
-            tracing::warn!(fault, "going on with the earlier settings of authentication");
-        }
-        last_fault = fault;
-    }
+/// Follows the file until shutdown.
+pub(crate) async fn look_after(app: Arc<App>) {
+    let (believed, settings) = (&app.tokens.believed, &app.config.authentication);
+    let Some(Providers::File(file)) = &settings.providers else { return };
+    let take = |said: Value| {
+        let is_news = said != believed.now.read().said;
+        std::future::ready(if is_news { believed.take_file(file, said, settings).map(|()| true) } else { Ok(false) })
+    };
+    reload::follow(&app.shutdown, SETTING, file, take).await;
 }
 
 fn check_algorithms(names: &[String]) -> Result<(), String> {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use api::resources::Resource;
 use api::status::{Cause, Status, aggregate};
-use apiserver_core::authorization::rbac::Rule;
-use apiserver_core::authorization::{Denial, node};
+use apiserver_core::authorization::rbac::{Rights, Rule};
 use apiserver_core::ownership::schema::Schema;
 use apiserver_core::ownership::{Manager, Operation, created};
 use apiserver_core::token::{self, Wanted};
@@ -16,13 +15,14 @@ use apiserver_core::{legacy_token, lifecycle, meta};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 
+use crate::access::Listed;
 use crate::admission::{Admission, restricted};
 use crate::app::{App, fresh_uid, moment, unix_now};
 use crate::http::{Body, Call};
 use crate::read::{answer_object, storage_status};
 use crate::router::{Target, view};
 use crate::tokens;
-use crate::{access, body, entitled, large, managed};
+use crate::{body, entitled, large, managed};
 
 /// Of the rules that a review lists, as they lie in memory: about twenty thousand.
 const RULES_BYTES_MAX: usize = 4 << 20;
@@ -87,14 +87,18 @@ fn subject(spec: &Value) -> User {
 
 async fn access_status(app: &App, resource: &Resource, user: &User, review: &Value) -> Result<Value, Status> {
     let wanted = apiserver_core::review::asked(resource, review)?;
-    let (mut status, member, why) = match access::judge_or_ask(app, user, &wanted).await {
-        Ok(why) => (json!({"allowed": true}), "reason", why),
-        Err(Denial::Forbidden(why)) => (json!({"allowed": false}), "reason", why),
-        Err(Denial::Denied(why)) => (json!({"allowed": false, "denied": true}), "reason", why),
-        Err(Denial::Unanswered(why)) => (json!({"allowed": false}), "evaluationError", why),
+    let (mut status, reason, error) = match app.access.judge(user, &wanted).await {
+        Ok(reason) => (json!({"allowed": true}), reason, String::new()),
+        Err(denial) => {
+            let status =
+                if denial.is_final { json!({"allowed": false, "denied": true}) } else { json!({"allowed": false}) };
+            (status, denial.reason.clone(), denial.error())
+        }
     };
-    if !why.is_empty() {
-        status[member] = why.into();
+    for (member, text) in [("reason", reason), ("evaluationError", error)] {
+        if !text.is_empty() {
+            status[member] = text.into();
+        }
     }
     Ok(status)
 }
@@ -104,26 +108,25 @@ async fn rules_status(app: &App, user: &User, spec: &Value) -> Result<Value, Sta
     if namespace.is_empty() {
         return Err(Status::bad_request("no namespace on request"));
     }
-    let Some(access) = &app.access else {
-        return Ok(json!({"incomplete": false, "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
-            "resourceRules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]}));
-    };
-    let rights = access.rights(user, namespace);
+    let Listed { rights, is_everything, silent, missing_roles } = app.access.list(user, namespace);
     let mut bytes = 0;
     let fits = |rule: &&Rule| {
         bytes += rule.bytes();
         bytes <= RULES_BYTES_MAX
     };
-    let (paths, resources): (Vec<_>, Vec<_>) = rights.rules().take_while(fits).partition(|rule| rule.is_of_paths());
+    let rules = rights.iter().flat_map(Rights::rules).take_while(fits);
+    let (paths, resources): (Vec<_>, Vec<_>) = rules.partition(|rule| rule.is_of_paths());
     large::meet(bytes).await?;
-    let shown = |rules: Vec<&Rule>| -> Value { rules.into_iter().map(Rule::to_json).collect() };
-    let silent = [node::name_of(user).map(|_| "node"), access::outside(app).map(|_| "webhook")].into_iter().flatten();
-    let silent = silent.map(|who| format!("{who} authorizer does not support user rule resolution"));
+    let shown = |rules: Vec<&Rule>, everything: Value| -> Value {
+        rules.into_iter().map(Rule::to_json).chain(is_everything.then_some(everything)).collect()
+    };
+    let silent = silent.iter().map(|who| format!("{who} authorizer does not support user rule resolution"));
     let too_many = (bytes > RULES_BYTES_MAX).then(|| "the user has more rules than are listed".to_owned());
     let mut silent: Vec<_> = silent.chain(too_many).collect();
     let mut status = json!({"incomplete": !silent.is_empty()});
-    (status["resourceRules"], status["nonResourceRules"]) = (shown(resources), shown(paths));
-    silent.extend(access.missing_roles(user, namespace));
+    status["resourceRules"] = shown(resources, json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}));
+    status["nonResourceRules"] = shown(paths, json!({"verbs": ["*"], "nonResourceURLs": ["*"]}));
+    silent.extend(missing_roles);
     if !silent.is_empty() {
         status["evaluationError"] = aggregate(&silent).into();
     }

@@ -36,7 +36,7 @@ impl Vault {
     /// Reads an `EncryptionConfiguration`, and has its services seal a first seed; without a file, everything lies open.
     pub(crate) async fn read(file: Option<&Path>) -> Result<Self, ConfigError> {
         let Some(file) = file else { return Ok(Self::default()) };
-        let refuse = |why: String| ConfigError::of(SETTING, format!("{}: {why}", file.display()));
+        let refuse = |why: String| ConfigError::of_file(SETTING, file, why);
         let encryption = Encryption::parse(&read_yaml(SETTING, file)?).map_err(refuse)?;
         let mut services = HashMap::new();
         for (name, endpoint, timeout) in encryption.endpoints() {

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apiserver_server::{AccountTokens, Authentication, Authorization, FrontProxy, OidcProvider, Providers, Webhook};
+use apiserver_server::{
+    AccountTokens, Authentication, Authorization, Authorizer, FrontProxy, OidcProvider, Providers, Webhook,
+};
 use clap::{ArgAction, Args};
 
 use crate::foreign_flags::switch;
@@ -106,11 +108,6 @@ fn pair(text: &str) -> Result<(String, String), String> {
     Ok((claim.to_owned(), value.to_owned()))
 }
 
-/// Somebody outside who answers reviews, if there is one.
-pub(crate) fn webhook(file: Option<&PathBuf>, version: &str) -> Option<Webhook> {
-    file.map(|file| Webhook { kubeconfig: file.clone(), version: version.to_owned() })
-}
-
 impl AuthenticationArgs {
     /// Whether service accounts have tokens.
     pub(crate) fn has_account_tokens(&self) -> bool {
@@ -134,10 +131,11 @@ impl AuthenticationArgs {
     }
 
     /// What they say together.
-    pub(crate) fn settings(&self, authorization: Authorization) -> Authentication {
+    pub(crate) fn settings(&self, authorization: &Authorization) -> Authentication {
+        let allows_all = matches!(authorization, Authorization::Chain(all) if all.contains(&Authorizer::AlwaysAllow));
         Authentication {
             // As in Kubernetes: he would be allowed everything.
-            anonymous: self.anonymous_auth.map(|is_on| is_on && authorization != Authorization::AlwaysAllow),
+            anonymous: self.anonymous_auth.map(|is_on| is_on && !allows_all),
             token_file: self.token_auth_file.clone(),
             account_tokens: self.service_account_signing_key_file.clone().map(|signing_key| AccountTokens {
                 signing_key,
@@ -150,10 +148,10 @@ impl AuthenticationArgs {
             }),
             bootstrap_tokens: self.enable_bootstrap_token_auth,
             providers: self.authentication_config.clone().map(Providers::File).or_else(|| self.oidc()),
-            webhook: webhook(
-                self.authentication_token_webhook_config_file.as_ref(),
-                &self.authentication_token_webhook_version,
-            ),
+            webhook: self
+                .authentication_token_webhook_config_file
+                .clone()
+                .map(|kubeconfig| Webhook { kubeconfig, version: self.authentication_token_webhook_version.clone() }),
             front_proxy: self.requestheader_client_ca_file.clone().map(|ca| FrontProxy {
                 ca,
                 names: list(&self.requestheader_allowed_names),
@@ -174,7 +172,9 @@ mod tests {
     fn told(flags: &[&str]) -> Authentication {
         let command = AuthenticationArgs::augment_args(clap::Command::new("server").no_binary_name(true));
         let matches = command.try_get_matches_from(flags).expect("flags");
-        AuthenticationArgs::from_arg_matches(&matches).expect("flags").settings(Authorization::Roles)
+        AuthenticationArgs::from_arg_matches(&matches)
+            .expect("flags")
+            .settings(&Authorization::Chain(vec![Authorizer::Roles]))
     }
 
     #[test]

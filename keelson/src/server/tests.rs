@@ -56,9 +56,22 @@ fn no_stranger_is_let_in_where_everybody_may_do_everything() {
 }
 
 #[test]
+fn a_webhook_is_asked_where_the_modes_put_him_or_else_last() {
+    use apiserver_server::{Authorization, Authorizer};
+    let place = |modes: &str| {
+        let flags =
+            format!("--authorization-webhook-config-file=f --authorization-webhook-cache-authorized-ttl=0 {modes}");
+        let Authorization::Chain(all) = settings("keelson", &flags).expect("settings").authorization else { panic!() };
+        let remembered = [Duration::ZERO, Duration::from_secs(30)];
+        all.iter().position(|one| matches!(one, Authorizer::Webhook(it) if it.remembered == remembered))
+    };
+    assert_eq!(["--authorization-mode=Webhook,RBAC", ""].map(place), [Some(0), Some(2)]);
+}
+
+#[test]
 fn what_would_guard_less_than_is_asked_for_is_refused() {
     for (flags, why) in [
-        ("--authorization-mode=Webhook,RBAC --authorization-webhook-config-file=f", "may end in Webhook"),
+        ("--authorization-mode=AlwaysAllow,Webhook --authorization-webhook-config-file=f", "nobody would ask"),
         ("--authorization-webhook-config-file=f", "nobody would ask the webhook"),
         ("--authorization-mode=RBAC,Webhook", "needs --authorization-webhook-config-file"),
         ("--enable-admission-plugins=AlwaysPullImages", "\"AlwaysPullImages\" is no admission plugin"),

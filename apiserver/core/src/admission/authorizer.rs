@@ -61,8 +61,8 @@ fn check<'a>(act: &Act<'_>, asked: &Val<'_>, verb: &str) -> Val<'a> {
     let judged = act.authorizer.0(account.as_ref().unwrap_or(act.user), &wanted);
     let allowed = judged.is_ok();
     let (reason, error) = match judged {
-        Ok(reason) | Err(Denial::Forbidden(reason) | Denial::Denied(reason)) => (reason, String::new()),
-        Err(Denial::Unanswered(error)) => (String::new(), error),
+        Ok(reason) => (reason, String::new()),
+        Err(denial) => (denial.reason.clone(), denial.error()),
     };
     Val::map([
         ("allowed", Val::plain(allowed)),

@@ -172,11 +172,7 @@ mod tests {
         let pod = json!({"metadata": {"name": "p", "labels": {"a": "1"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         let user = User::authenticated("ann", []);
         let may = |user: &User, wanted: &Attributes<'_>| {
-            if user.name == "ann" && wanted.verb == "mark" {
-                Ok(String::new())
-            } else {
-                Err(Denial::Forbidden("no".to_owned()))
-            }
+            if user.name == "ann" && wanted.verb == "mark" { Ok(String::new()) } else { Err(Denial::because("no")) }
         };
         let authorizer = Authorizer(Arc::new(may));
         let act = Act {

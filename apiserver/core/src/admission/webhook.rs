@@ -231,8 +231,7 @@ mod tests {
     use crate::authorization::Denial;
     use crate::user::User;
 
-    static NOBODY: LazyLock<Authorizer> =
-        LazyLock::new(|| Authorizer(Arc::new(|_, _| Err(Denial::Forbidden(String::new())))));
+    static NOBODY: LazyLock<Authorizer> = LazyLock::new(|| Authorizer(Arc::new(|_, _| Err(Denial::default()))));
 
     fn act<'a>(user: &'a User, new: &'a Value, namespace: &'a Value) -> Act<'a> {
         let resource = api::resources::find("apps", "v1", "deployments").expect("a resource");

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::app::App;
-use crate::{access, large};
+use crate::large;
 
 /// An answer may lead to a further question. The cost that a policy may have pays for 28.
 const ROUNDS_MAX: usize = 28;
@@ -40,9 +40,8 @@ impl Questions {
 
     /// Why a user may do this, or why not, as far as that is known by now.
     pub(super) fn judge(&self, user: &User, wanted: &Attributes<'_>) -> Result<String, Denial> {
-        let judged = access::judge(&self.app, user, wanted).map_err(Denial::Forbidden);
-        if judged.is_ok() || access::outside(&self.app).is_none() {
-            return judged;
+        if let Some(decision) = self.app.access.judge_at_once(user, wanted) {
+            return decision;
         }
         let (wanted, mut noted) = (wanted.to_review(), self.noted.lock());
         let answer = match noted.iter().find(|one| one.wanted == wanted && one.user == *user) {
@@ -52,7 +51,7 @@ impl Questions {
                 None
             }
         };
-        answer.unwrap_or_else(|| Err(Denial::Unanswered("webhook: one question led to too many others".to_owned())))
+        answer.unwrap_or_else(|| Err(Denial::unanswered("webhook: one question led to too many others", false)))
     }
 
     /// What comes of expressions when all that they ask has been answered.
@@ -60,8 +59,9 @@ impl Questions {
         let mut made = self.evaluate(&evaluate).await;
         for _ in 0..ROUNDS_MAX {
             let open = self.noted.lock().iter().cloned().enumerate().find(|(_, one)| one.answer.is_none());
-            let Some(((at, question), outside)) = open.zip(access::outside(&self.app)) else { break };
-            let answer = large::wait_for(Box::pin(outside.judge(&question.user, question.wanted))).await;
+            let Some((at, Question { user, wanted, .. })) = open else { break };
+            let Some(wanted) = Attributes::of_review(&wanted) else { break };
+            let answer = large::wait_for(Box::pin(self.app.access.judge(&user, &wanted))).await;
             self.noted.lock()[at].answer = Some(answer);
             made = self.evaluate(&evaluate).await;
         }

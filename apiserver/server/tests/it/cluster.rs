@@ -6,7 +6,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use apiserver_server::{AccountTokens, Apiserver, Authentication, Authorization, Config, Plugin, StoreConfig, start};
+use apiserver_server::{
+    AccountTokens, Apiserver, Authentication, Authorization, Authorizer, Config, Plugin, StoreConfig, start,
+};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::BodyExt as _;
@@ -170,10 +172,9 @@ impl Cluster {
                 }),
                 ..Authentication::default()
             },
-            authorization_webhook: None,
-            authorization: Authorization::NodeAndRoles,
-            // No controller makes the accounts that pods would need, nor looks after nodes.
+            authorization: Authorization::Chain(vec![Authorizer::Node, Authorizer::Roles]),
             runtime_config: Default::default(),
+            // No controller makes the accounts that pods would need, nor looks after nodes.
             plugins_off: [Plugin::ServiceAccount, Plugin::TaintNodesByCondition].into(),
             allows_privileged: true,
             admission: None,

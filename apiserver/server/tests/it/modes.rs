@@ -1,6 +1,6 @@
 //! What kube-apiserver is often told otherwise than Keelson's own clusters are, and a store that it has left.
 
-use apiserver_server::{Authorization, Providers, StartError, start};
+use apiserver_server::{Authorization, Authorizer, Providers, StartError, start};
 use etcd_client::{DeleteOptions, GetOptions};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -14,7 +14,7 @@ fn by_roles_alone_a_node_may_do_nothing_of_its_own() {
     let mut cluster = Cluster::start();
     let own_pods = "/api/v1/pods?fieldSelector=spec.nodeName%3Dn1";
     assert_eq!(Caller::with_certificate(&cluster, "node").get(own_pods).0, 200);
-    cluster.config.authorization = Authorization::Roles;
+    cluster.config.authorization = Authorization::Chain(vec![Authorizer::Roles]);
     cluster.restart();
     let node = Caller::with_certificate(&cluster, "node");
     assert_eq!([own_pods, "/api"].map(|path| node.get(path).0), [403, 200]);
@@ -38,7 +38,7 @@ fn a_file_may_keep_strangers_out_and_lets_none_in_against_the_flag() {
 #[test]
 fn without_a_ca_no_certificate_proves_anybody() {
     let cluster = Cluster::told(&[], |config, _| {
-        (config.client_ca, config.authorization) = (None, Authorization::AlwaysAllow);
+        (config.client_ca, config.authorization) = (None, Authorization::Chain(vec![Authorizer::AlwaysAllow]));
     });
     assert_eq!(Caller::with_certificate(&cluster, "admin").get("/api").0, 401);
     let (alice, told) = (Caller::with_token(&cluster, "s3cret"), "extension-apiserver-authentication");

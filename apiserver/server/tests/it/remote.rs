@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use apiserver_server::Webhook;
+use apiserver_server::{Authorization, Authorizer, AuthorizingWebhook, Webhook};
 use http::request::Parts;
 use serde_json::{Value, json};
 
@@ -24,6 +24,13 @@ pub(crate) fn kubeconfig(dir: &Path, url: &str) -> Webhook {
         "users": [{"name": "w", "user": {"tokenFile": "webhook.token"}}], "contexts": [{"name": "w", "context": {"cluster": "w", "user": "w"}}]});
     std::fs::write(&file, config.to_string()).expect("written");
     Webhook { kubeconfig: file, version: "v1".to_owned() }
+}
+
+/// As by `--authorization-mode=Node,RBAC,Webhook`.
+pub(crate) fn asked_last(Webhook { kubeconfig, version }: Webhook) -> Authorization {
+    let (timeout, remembered) = (AuthorizingWebhook::TIMEOUT_MAX, AuthorizingWebhook::REMEMBERED);
+    let last = AuthorizingWebhook { kubeconfig, version, timeout, remembered, fails_closed: false, conditions: vec![] };
+    Authorization::Chain(vec![Authorizer::Node, Authorizer::Roles, Authorizer::Webhook(last)])
 }
 
 /// Knows the token `theirs`, and allows its user to read config maps.
@@ -51,7 +58,7 @@ fn who_is_asked_outside_knows_users_and_what_they_may_do() {
         let address = outside::serve(dir.path(), outsider);
         let webhook = kubeconfig(dir.path(), &format!("https://{address}/ask"));
         config.authentication.webhook = Some(webhook.clone());
-        config.authorization_webhook = Some(webhook);
+        config.authorization = asked_last(webhook);
     });
     let guest = Caller::with_token(&cluster, "theirs");
     assert_eq!(who(&guest)["username"], "guest");
@@ -84,7 +91,7 @@ fn told_by_name() -> (Cluster, Arc<AtomicUsize>) {
     };
     let cluster = Cluster::told(&[], |config, place| {
         let webhook = kubeconfig(&place(""), &format!("https://{}/", outside::serve(&place(""), answer)));
-        (config.authentication.webhook, config.authorization_webhook) = (Some(webhook.clone()), Some(webhook));
+        (config.authentication.webhook, config.authorization) = (Some(webhook.clone()), asked_last(webhook));
     });
     (cluster, asked)
 }
@@ -123,6 +130,43 @@ fn reviews_tell_of_who_is_asked_outside() {
     let may = |name| review("access", json!({"resourceAttributes": {"verb": "get", "resource": "pods", "name": name}}));
     assert_eq!(["no", "never"].map(may), [json!({"allowed": false}), json!({"allowed": false, "denied": true})]);
     assert_eq!(review("rules", json!({"namespace": "default"}))["incomplete"], true);
+}
+
+#[test]
+fn nobody_gets_past_a_webhook_by_making_its_answer_long() {
+    let cluster = Cluster::told(&[], |config, place| {
+        let refuse = |_: &Parts, review: &Value| json!({"spec": review["spec"], "status": {"denied": true}});
+        let webhook = kubeconfig(&place(""), &format!("https://{}/", outside::serve(&place(""), refuse)));
+        config.authorization = asked_last(webhook);
+    });
+    let wanted = json!({"verb": "get", "resource": "pods", "name": "x".repeat(2 << 20)});
+    let review = json!({"spec": {"user": "eve", "resourceAttributes": wanted}});
+    let (_, answer) = post(&cluster, "/apis/authorization.k8s.io/v1/subjectaccessreviews", &review);
+    assert_eq!(answer["status"], json!({"allowed": false, "denied": true}));
+}
+
+#[test]
+fn webhooks_come_and_move_with_their_file() {
+    fn write(dir: &Path, authorizers: &[&Value]) {
+        let file = json!({"kind": "AuthorizationConfiguration", "authorizers": authorizers});
+        std::fs::write(dir.join("next"), file.to_string()).expect("written");
+        std::fs::rename(dir.join("next"), dir.join("authorizers")).expect("renamed");
+    }
+    let roles = json!({"type": "RBAC", "name": "roles"});
+    let cluster = Cluster::told(&[], |config, place| {
+        write(&place(""), &[&roles]);
+        config.authorization = Authorization::File(place("authorizers"));
+    });
+    let (dir, alice) = (cluster.dir.path(), Caller::with_token(&cluster, "s3cret"));
+    let address = outside::serve(dir, |_, _| json!({"status": {"denied": true}}));
+    let guard = json!({"type": "Webhook", "name": "guard", "webhook": {
+        "timeout": "30s", "subjectAccessReviewVersion": "v1", "failurePolicy": "Deny", "connectionInfo": {
+            "type": "KubeConfigFile", "kubeConfigFile": kubeconfig(dir, &format!("https://{address}/")).kubeconfig}}});
+    assert_eq!(alice.get("/api").0, 200);
+    write(dir, &[&guard, &roles]);
+    alice.until("/api", 403);
+    write(dir, &[&roles, &guard]);
+    alice.until("/api", 200);
 }
 
 #[test]

@@ -379,6 +379,14 @@ fn groups_that_lie_elsewhere_are_fetched_alike() {
     converse_under_settings("distributed");
 }
 
+#[test]
+fn authorizers_are_asked_in_the_same_order() {
+    let script = script("authorizers");
+    let ask = async |server: &Server| talk::answers(server, &script).await;
+    let (theirs, ours) = both("authorizers", &[], settings::tell_authorizers, ask);
+    hold("authorizers", &theirs, &ours, 0);
+}
+
 fn converse_under_settings(name: &str) {
     let (theirs, ours) =
         both(name, &["ServiceAccount"], settings::tell, async |server| settings::answers(server, name).await);

@@ -100,11 +100,12 @@ impl Kubernetes {
         let [store, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
         let (port, off, gates) = (free_port(), plugins_off.join(","), GATES.replace(' ', "=true,"));
         let etcd = format!("--listen-client-urls={store} --advertise-client-urls={store} --listen-peer-urls={peer}");
+        let modes = if flags.contains("--authorization-config") { "" } else { "--authorization-mode=Node,RBAC" };
         let apiserver = format!(
             "--etcd-servers={store} --bind-address=127.0.0.1 --advertise-address=192.0.2.1 --secure-port={port}
             --tls-cert-file=server.crt --tls-private-key-file=server.key --client-ca-file=ca.crt --token-auth-file=tokens
             --service-account-key-file=server.crt --service-account-signing-key-file=server.key
-            --service-account-issuer=https://kubernetes.default.svc.cluster.local --authorization-mode=Node,RBAC
+            --service-account-issuer=https://kubernetes.default.svc.cluster.local {modes}
             --service-cluster-ip-range=10.96.0.0/16 --allow-privileged --feature-gates={gates}=true
             --runtime-config=api/all=true --enable-admission-plugins=NodeRestriction --disable-admission-plugins={off} {flags}"
         );

@@ -1,16 +1,16 @@
 //! Both servers are told the same of providers of identities, of service accounts' tokens, of who authorizes and of admission.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use apiserver_server::{AccountTokens, Config, Providers};
+use apiserver_server::{AccountTokens, Authorization, Config, Providers};
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
 use super::{Answers, Server, folder, talk};
 use crate::outside;
-use crate::remote::kubeconfig;
+use crate::remote::{asked_last, kubeconfig};
 
 const FLAGS: &str = "--authentication-config=authentication.yaml --admission-control-config-file=admission.yaml
     --service-account-issuer=https://before.example --api-audiences=api,cluster --service-account-max-token-expiration=2h
@@ -21,12 +21,11 @@ pub(super) fn tell(config: &mut Config, dir: &Path) -> &'static str {
     let provider = provide(dir);
     let authority = Value::from(read(&dir.join("ca.crt"))).to_string();
     for name in ["authentication.yaml", "admission.yaml", "mutating.yaml", "validating.yaml"] {
-        let text =
-            read(&folder().join("settings").join(name)).replace("$provider", &provider).replace("$ca", &authority);
-        std::fs::write(dir.join(name), text.replace("$dir", &dir.to_string_lossy())).expect("written");
+        let file = placed(dir, name);
+        std::fs::write(&file, read(&file).replace("$provider", &provider).replace("$ca", &authority)).expect("written");
     }
     std::fs::write(dir.join("provider"), provider).expect("written");
-    config.authorization_webhook = Some(kubeconfig(dir, &authorize(dir)));
+    config.authorization = asked_last(kubeconfig(dir, &authorize(dir)));
     config.admission = Some(dir.join("admission.yaml"));
     config.authentication.providers = Some(Providers::File(dir.join("authentication.yaml")));
     config.authentication.account_tokens = Some(AccountTokens {
@@ -39,6 +38,36 @@ pub(super) fn tell(config: &mut Config, dir: &Path) -> &'static str {
         extends_mounted: true,
     });
     FLAGS
+}
+
+/// Two webhooks before the roles. Each answers as its word in the object's name says: `FIRST.SECOND`.
+pub(super) fn tell_authorizers(config: &mut Config, dir: &Path) -> &'static str {
+    for (index, name) in ["guard", "adviser"].into_iter().enumerate() {
+        let address = outside::serve(dir, move |_, review| {
+            let words = review["spec"]["resourceAttributes"]["name"].as_str().unwrap_or("");
+            let status = match words.split('.').nth(index).unwrap_or("") {
+                "away" => return json!({"@code": 503}),
+                "late" => return Value::Null,
+                "yes" => json!({"allowed": true, "reason": format!("{name} likes it")}),
+                "no" => json!({"denied": true, "reason": format!("{name} is against it")}),
+                "both" => json!({"allowed": true, "denied": true, "reason": "torn"}),
+                _ => {
+                    json!({"reason": format!("{name} was asked by {} of {}", review["apiVersion"], review["spec"]["user"])})
+                }
+            };
+            json!({"apiVersion": review["apiVersion"], "kind": review["kind"], "status": status})
+        });
+        std::fs::rename(kubeconfig(dir, &format!("https://{address}")).kubeconfig, dir.join(name)).expect("renamed");
+    }
+    config.authorization = Authorization::File(placed(dir, "authorization.yaml"));
+    "--authorization-config=authorization.yaml"
+}
+
+/// A copy of a file of settings in a cluster's folder, which is `$dir` in it.
+fn placed(dir: &Path, name: &str) -> PathBuf {
+    let text = read(&folder().join("settings").join(name)).replace("$dir", &dir.to_string_lossy());
+    std::fs::write(dir.join(name), text).expect("written");
+    dir.join(name)
 }
 
 pub(super) async fn answers(server: &Server, name: &str) -> Answers {
