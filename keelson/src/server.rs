@@ -4,18 +4,20 @@
 //! socket, no TLS, the same code as across a network. So does the apiserver to a member
 //! of the store, if one is to run here.
 
+mod admission;
 mod authentication;
 mod authorization;
 mod serving;
 pub(crate) mod stand_in;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use admission::AdmissionArgs;
+use anyhow::{Context, Result, anyhow, ensure};
 use apiserver_server::{
     AuditLog, Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, RuntimeConfig, StoreConfig, StoreTls,
 };
@@ -62,18 +64,11 @@ pub(crate) struct ServerArgs {
     /// served, and none under the name kube-apiserver
     #[arg(long, value_name = "KEY=BOOL,…")]
     runtime_config: Vec<String>,
-    /// Admission plugins to switch off, separated by commas
-    #[arg(long, value_delimiter = ',')]
-    disable_admission_plugins: Vec<String>,
-    /// Those that must be on. All are anyway, but for NodeRestriction under the name kube-apiserver
-    #[arg(long, value_delimiter = ',')]
-    enable_admission_plugins: Vec<String>,
+    #[command(flatten)]
+    admission: AdmissionArgs,
     /// Whether containers may be privileged at all
     #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1, default_missing_value = "true", value_parser = switch, action = ArgAction::Set)]
     allow_privileged: bool,
-    /// What Pod Security demands of namespaces without labels, and the credentials for webhooks: an `AdmissionConfiguration`
-    #[arg(long, value_name = "FILE")]
-    admission_control_config_file: Option<PathBuf>,
     /// Requests that are answered at once, together with --max-mutating-requests-inflight; flow schemas say who comes first
     #[arg(long, default_value_t = 400)]
     max_requests_inflight: u32,
@@ -195,23 +190,6 @@ impl ServerArgs {
         format!("{unstable}{said}").parse().map_err(|why| anyhow!("--runtime-config: {why}"))
     }
 
-    fn plugins_off(&self) -> Result<BTreeSet<Plugin>> {
-        let plugins = |flag: &str, names: Vec<&String>| -> Result<BTreeSet<Plugin>> {
-            let named = names.into_iter().filter(|name| !name.is_empty());
-            named.map(|name| name.parse().map_err(|why| anyhow!("--{flag}-admission-plugins: {why}"))).collect()
-        };
-        let asked = self.enable_admission_plugins.iter().filter(|name| !Plugin::ALWAYS_ON.contains(&name.as_str()));
-        let on = plugins("enable", asked.collect())?;
-        let mut off = plugins("disable", self.disable_admission_plugins.iter().collect())?;
-        if let Some(both) = on.intersection(&off).next() {
-            bail!("the admission plugin {both:?} is both enabled and disabled");
-        }
-        off.extend((self.stands_in && !on.contains(&Plugin::NodeRestriction)).then_some(Plugin::NodeRestriction));
-        // A pod that is promised a token that nobody makes would never start.
-        off.extend((!self.authentication.has_account_tokens()).then_some(Plugin::ServiceAccount));
-        Ok(off)
-    }
-
     fn kubelet(&self) -> Option<KubeletClient> {
         let (cert, key) = self.kubelet_cert_file.clone().zip(self.kubelet_key_file.clone())?;
         let of_clients = self.client_ca_file.clone().filter(|_| !self.stands_in);
@@ -254,8 +232,10 @@ fn connections_max(asked: u32) -> Result<usize> {
 
 fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
     let services = args.service_cluster_ip_range.first().context("--service-cluster-ip-range is empty")?;
-    let (authorization, runtime_config, plugins_off) =
-        (args.authorization.settings()?, args.runtime_config()?, args.plugins_off()?);
+    let (authorization, runtime_config) = (args.authorization.settings()?, args.runtime_config()?);
+    let mut plugins = args.admission.plugins(args.stands_in)?;
+    // A pod that is promised a token that nobody makes would never start.
+    plugins.retain(|plugin| *plugin != Plugin::ServiceAccount || args.authentication.has_account_tokens());
     let Serving { listen, advertise, certificate } = args.serving.settings(*services)?;
     Ok(Config {
         listen,
@@ -266,9 +246,10 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         authentication: args.authentication.settings(&authorization),
         authorization,
         runtime_config,
-        plugins_off,
+        plugins,
+        tolerated_seconds: args.admission.tolerated_seconds(),
         allows_privileged: args.allow_privileged,
-        admission: args.admission_control_config_file.clone(),
+        admission: args.admission.admission_control_config_file.clone(),
         kubelet: args.kubelet(),
         node_address_types: args.kubelet_preferred_address_types.clone(),
         proxy_client: args.proxy_client_cert_file.clone().zip(args.proxy_client_key_file.clone()),

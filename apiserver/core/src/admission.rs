@@ -8,31 +8,37 @@ pub mod act;
 pub mod authorizer;
 pub mod configuration;
 pub mod default_class;
+pub mod event_rate;
 mod expression;
 pub mod gang;
+pub mod image_policy;
 pub mod limit_ranger;
 pub mod mutation;
 pub mod node_restriction;
+pub mod node_selector;
 pub mod params;
+mod plugin;
 pub mod pod_security;
 pub mod policy;
 pub mod priority;
 pub mod privileged;
+pub mod pull_policy;
 pub mod quota;
 pub mod resize;
 pub mod runtime_class;
 pub mod service_account;
+pub mod tolerations;
 pub mod topology;
 pub mod webhook;
 
-use std::collections::BTreeMap;
-use std::str::FromStr;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::quantity::Quantity;
 use api::resources::Resource;
 use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
+pub use self::plugin::Plugin;
 use crate::meta;
 
 /// What is said of a request beside its answer, whatever that is.
@@ -66,104 +72,6 @@ impl Remarks {
                 self.warnings.push(warning);
             }
         }
-    }
-}
-
-/// A plugin that can be switched off.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Plugin {
-    /// Requests and limits from LimitRanges, and whether they are within.
-    LimitRanger,
-    /// A pod's account, and the token that is mounted for it.
-    ServiceAccount,
-    /// Nodes change nothing but themselves and their pods.
-    NodeRestriction,
-    /// A pod's priority, from its PriorityClass.
-    Priority,
-    /// How long a pod stays on a node that isn't ready.
-    DefaultTolerationSeconds,
-    /// What pods may ask of their nodes, by their namespace's labels.
-    PodSecurity,
-    /// How much a namespace may use.
-    ResourceQuota,
-    /// The StorageClass of claims that name none.
-    DefaultStorageClass,
-    /// The IngressClass of Ingresses that name none.
-    DefaultIngressClass,
-    /// What a pod's runtime takes for itself, and where it is.
-    RuntimeClass,
-    /// Claims and volumes stay as long as they are used.
-    StorageObjectInUseProtection,
-    /// Claims grow only if their class can.
-    PersistentVolumeClaimResize,
-    /// A new node gets no pods before it is ready.
-    TaintNodesByCondition,
-    /// Nobody asks for a certificate of `system:masters`.
-    CertificateSubjectRestriction,
-    /// Pods say in which zone and region they are.
-    PodTopologyLabels,
-    /// A pod is resized in ways that its node's agent knows.
-    NodeDeclaredFeatureValidator,
-    /// A pod grows no larger than its node.
-    PodResizeValidator,
-    /// A group stays as long as it has pods.
-    PodGroupProtection,
-    /// A group is made from a template that is there.
-    PodGroupWorkloadExists,
-    /// A Job whose pods are a gang keeps its parallelism.
-    JobValidation,
-    /// Policies change what is written.
-    MutatingAdmissionPolicy,
-    /// So do webhooks.
-    MutatingAdmissionWebhook,
-    /// Policies refuse what is written.
-    ValidatingAdmissionPolicy,
-    /// So do webhooks.
-    ValidatingAdmissionWebhook,
-}
-
-const PLUGINS: [(&str, Plugin); 24] = [
-    ("LimitRanger", Plugin::LimitRanger),
-    ("ServiceAccount", Plugin::ServiceAccount),
-    ("NodeRestriction", Plugin::NodeRestriction),
-    ("Priority", Plugin::Priority),
-    ("DefaultTolerationSeconds", Plugin::DefaultTolerationSeconds),
-    ("PodSecurity", Plugin::PodSecurity),
-    ("ResourceQuota", Plugin::ResourceQuota),
-    ("DefaultStorageClass", Plugin::DefaultStorageClass),
-    ("DefaultIngressClass", Plugin::DefaultIngressClass),
-    ("RuntimeClass", Plugin::RuntimeClass),
-    ("StorageObjectInUseProtection", Plugin::StorageObjectInUseProtection),
-    ("PersistentVolumeClaimResize", Plugin::PersistentVolumeClaimResize),
-    ("TaintNodesByCondition", Plugin::TaintNodesByCondition),
-    ("CertificateSubjectRestriction", Plugin::CertificateSubjectRestriction),
-    ("PodTopologyLabels", Plugin::PodTopologyLabels),
-    ("NodeDeclaredFeatureValidator", Plugin::NodeDeclaredFeatureValidator),
-    ("PodResizeValidator", Plugin::PodResizeValidator),
-    ("PodGroupProtection", Plugin::PodGroupProtection),
-    ("PodGroupWorkloadExists", Plugin::PodGroupWorkloadExists),
-    ("JobValidation", Plugin::JobValidation),
-    ("MutatingAdmissionPolicy", Plugin::MutatingAdmissionPolicy),
-    ("MutatingAdmissionWebhook", Plugin::MutatingAdmissionWebhook),
-    ("ValidatingAdmissionPolicy", Plugin::ValidatingAdmissionPolicy),
-    ("ValidatingAdmissionWebhook", Plugin::ValidatingAdmissionWebhook),
-];
-
-impl Plugin {
-    /// The names of the others that are here.
-    pub const ALWAYS_ON: [&str; 4] =
-        ["NamespaceLifecycle", "CertificateApproval", "CertificateSigning", "ClusterTrustBundleAttest"];
-}
-
-impl FromStr for Plugin {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        let found = PLUGINS.iter().find(|(known, _)| *known == name);
-        found.map(|(_, plugin)| *plugin).ok_or_else(|| {
-            let all = PLUGINS.map(|(known, _)| known).join(", ");
-            format!("{name:?} is no admission plugin that can be switched on or off; there are {all}")
-        })
     }
 }
 
@@ -253,28 +161,44 @@ pub fn check_admin_access(resource: &Resource, old: &Value, claim: &Value, names
     Err(Status::invalid(resource.group, resource.kind, meta::name(claim), vec![Cause::worded(field, why)]))
 }
 
-/// Seconds that a pod stays on a node that isn't ready or can't be reached.
-const TOLERATED_SECONDS: i64 = 300;
-
-/// Adds the tolerations that every pod has unless it says otherwise. Source: `plugin/pkg/admission/defaulttolerationseconds`.
-pub fn tolerate(pod: &mut Value) {
-    let key = |name: &str| format!("node.kubernetes.io/{name}");
-    let missing: Vec<Value> = ["not-ready", "unreachable"]
-        .map(key)
-        .into_iter()
-        .filter(|key| !meta::items(pod, "/spec/tolerations").iter().any(|known| covers(known, key)))
-        .map(|key| {
-            json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATED_SECONDS})
-        })
-        .collect();
-    append(&mut pod["spec"], "tolerations", missing);
+/// Refuses a Service that has an external IP which it hadn't: by one its author takes others' traffic (CVE-2020-8554).
+/// Source: `plugin/pkg/admission/network/denyserviceexternalips`.
+///
+/// # Errors
+/// 403.
+pub fn check_external_ips(old: &Value, new: &Value) -> Result<(), Status> {
+    let [had, has] = [old, new].map(|service| {
+        meta::items(service, "/spec/externalIPs").iter().filter_map(Value::as_str).collect::<BTreeSet<_>>()
+    });
+    if has.is_subset(&had) {
+        return Ok(());
+    }
+    Err(Status::forbidden("", "services", meta::name(new), "Use of external IPs is denied by admission control"))
 }
 
-fn covers(toleration: &Value, key: &str) -> bool {
-    // What a toleration doesn't name, it means all of.
-    [("/key", key), ("/effect", "NoExecute")]
-        .iter()
-        .all(|(field, value)| ["", value].contains(&meta::text(toleration, field)))
+/// Refuses a pod that would keep others out of more than its node. Source: `plugin/pkg/admission/antiaffinity`.
+///
+/// # Errors
+/// 403.
+pub fn check_anti_affinity(pod: &Value) -> Result<(), Status> {
+    const NODE: &str = "kubernetes.io/hostname";
+    let terms = meta::items(pod, "/spec/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution");
+    let Some(key) = terms.iter().map(|term| meta::text(term, "/topologyKey")).find(|key| *key != NODE) else {
+        return Ok(());
+    };
+    let why = format!(
+        "affinity.PodAntiAffinity.RequiredDuringScheduling has TopologyKey {key} but only key {NODE} is allowed"
+    );
+    Err(Status::forbidden("", "pods", meta::name(pod), &why))
+}
+
+/// The owners whose deletion an object blocks from now on. Source: `plugin/pkg/admission/gc`.
+pub fn newly_blocked<'a>(old: &Value, new: &'a Value) -> Vec<&'a Value> {
+    fn blocked(object: &Value) -> impl Iterator<Item = &Value> {
+        meta::items(object, "/metadata/ownerReferences").iter().filter(|owner| owner["blockOwnerDeletion"] == true)
+    }
+    let before: BTreeSet<&str> = blocked(old).map(|owner| meta::text(owner, "/uid")).collect();
+    blocked(new).filter(|owner| !before.contains(meta::text(owner, "/uid"))).collect()
 }
 
 /// Adds to a list that may not be there.
@@ -304,25 +228,5 @@ mod tests {
         assert!(!check(claim("1Gi", "Bound"), claim("2Gi", "Bound"), &unable));
         assert!(!check(claim("1Gi", "Pending"), claim("2Gi", "Pending"), &able));
         assert!(check(claim("1Gi", "Pending"), claim("1024Mi", "Pending"), &unable), "the same size");
-    }
-
-    #[test]
-    fn plugins_have_upstreams_names() {
-        assert_eq!("RuntimeClass".parse(), Ok(Plugin::RuntimeClass));
-        assert!("runtimeclass".parse::<Plugin>().expect_err("unknown").contains("there are LimitRanger"));
-    }
-
-    #[test]
-    fn a_pod_tolerates_a_lost_node_for_a_while_unless_it_says_otherwise() {
-        let mut pod = json!({"spec": {"tolerations": [{"key": "node.kubernetes.io/not-ready", "operator": "Exists"}]}});
-        tolerate(&mut pod);
-        assert_eq!(pod["spec"]["tolerations"].as_array().map(Vec::len), Some(2));
-        assert_eq!(pod["spec"]["tolerations"][1]["key"], "node.kubernetes.io/unreachable");
-        let once = pod.clone();
-        tolerate(&mut pod);
-        assert_eq!(pod, once);
-        let mut everywhere = json!({"spec": {"tolerations": [{"operator": "Exists"}]}});
-        tolerate(&mut everywhere);
-        assert_eq!(everywhere["spec"]["tolerations"].as_array().map(Vec::len), Some(1));
     }
 }

@@ -17,14 +17,14 @@ mod workload;
 
 pub use event::is_event;
 pub(crate) use event::show_unset_times;
-pub(crate) use pod::APP_ARMOR;
 pub use pod::bind;
+pub(crate) use pod::{APP_ARMOR, qos_class};
 pub use service::{
     FIRST_RANGES, Ranges, cluster_ips, node_ports, port_of_another_number, port_of_health_too, set_cluster_ip,
     set_node_ports, settle, wanted_cluster_ips, wanted_node_ports,
 };
 pub use validation::check_times;
-pub(crate) use validation::{ANNOTATION_BYTES_MAX, Seen, changed, created, embedded, label_faults};
+pub(crate) use validation::{ANNOTATION_BYTES_MAX, Seen, changed, created, embedded, is_extended, label_faults};
 pub use workload::{inherit_labels_anew, inherits_labels, renew_uid};
 
 use api::resources::Resource;

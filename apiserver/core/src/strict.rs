@@ -14,6 +14,12 @@ pub(crate) fn read<T: DeserializeOwned>(kind: &str, file: &Value) -> Result<T, S
     let mut file = file.clone();
     let members = file.as_object_mut().filter(|members| members.get("kind").is_some_and(|own| own == kind));
     members.ok_or_else(|| format!("it is no {kind}"))?.retain(|name, _| name != "kind" && name != "apiVersion");
+    read_kindless(&file)
+}
+
+/// The same of a file that names no kind.
+pub(crate) fn read_kindless<T: DeserializeOwned>(file: &Value) -> Result<T, String> {
+    let mut file = file.clone();
     drop_nulls(&mut file);
     serde_path_to_error::deserialize(file).map_err(|error| error.to_string())
 }

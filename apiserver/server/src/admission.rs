@@ -4,17 +4,17 @@
 
 mod groups;
 mod known;
+mod optional;
+mod plugins;
 mod pods;
 
-use std::path::Path;
 use std::sync::Arc;
 
 use api::resources::{self, Resource};
 use api::status::Status;
-use apiserver_core::admission::pod_security::PodSecurity;
 use apiserver_core::admission::{
-    Plugin, check_admin_access, check_growth, configuration, default_class, limit_ranger, node_restriction, priority,
-    privileged, protect, taint,
+    Plugin, check_admin_access, check_growth, default_class, limit_ranger, node_restriction, priority, privileged,
+    protect, taint,
 };
 use apiserver_core::authorization::node;
 use apiserver_core::lifecycle;
@@ -24,39 +24,16 @@ use apiserver_core::{kinds, meta, storage_form, stored};
 use serde_json::Value;
 
 pub(crate) use self::known::Known;
+pub(crate) use self::plugins::Plugins;
 pub(crate) use self::pods::label;
 use crate::app::App;
-use crate::config::{ConfigError, read_yaml};
 use crate::http::Call;
 use crate::judges::Judges;
 use crate::managed::{self, with_owners};
 use crate::read::storage_status;
 use crate::router::Target;
 use crate::storage::{Seen, Stored};
-use crate::webhooks::Credentials;
 use crate::{access, definitions, entitled, large, read};
-
-/// What plugins were told for the whole cluster.
-#[derive(Default)]
-pub(crate) struct Plugins {
-    pod_security: PodSecurity,
-    pub(crate) mutating: Credentials,
-    pub(crate) validating: Credentials,
-}
-
-impl Plugins {
-    /// Reads an `AdmissionConfiguration`. Paths in it begin at its own folder.
-    pub(crate) fn read(file: &Path) -> Result<Self, ConfigError> {
-        let refuse = |file: &Path, why| ConfigError::of("admission", format!("{}: {why}", file.display()));
-        let further = |path: &str| read_yaml("path", &file.with_file_name(path)).map_err(|error| error.to_string());
-        let told = configuration::settings(&read_yaml("admission", file)?, further).map_err(|why| refuse(file, why))?;
-        let [mutating, validating] = [told.mutating, told.validating].map(|path| {
-            let Some(path) = path.map(|path| file.with_file_name(path)) else { return Ok(Credentials::default()) };
-            Credentials::read(&path).map_err(|why| refuse(&path, why))
-        });
-        Ok(Self { pod_security: told.pod_security, mutating: mutating?, validating: validating? })
-    }
-}
 
 /// Checks that the namespace exists and isn't being emptied. It must be as returned when the object is written.
 /// Source: Kubernetes' NamespaceLifecycle.
@@ -155,11 +132,11 @@ impl<'a> Admission<'a> {
     pub(crate) async fn mutate(&self, old: &Value, new: &mut Value) -> Result<Option<Value>, Status> {
         // Kubernetes looks at what a patch has made only once, after admission.
         self.call.warn(lifecycle::drop_repeated_owners(new, self.call.method == http::Method::PATCH));
-        let complete = async |new: &mut Value| {
-            if self.target.subresource() == "resize" && self.app.admits(Plugin::LimitRanger) {
-                limit_ranger::fill(new, limit_ranges(self.app, &self.target.namespace).iter().map(Arc::as_ref));
-            }
-            if old.is_null() { complete(self.app, &self.call.user, self.target, new).await } else { Ok(()) }
+        let is_pod = (self.target.resource.group, self.target.resource.name) == ("", "pods");
+        let complete = async |new: &mut Value| match old {
+            Value::Null => complete(self.app, &self.call.user, self.target, new).await,
+            _ if is_pod => pods::amend(self.app, self.target, old, new).await,
+            _ => Ok(()),
         };
         complete(new).await?;
         let Some(judges) = &self.judges else { return Ok(None) };
@@ -262,6 +239,9 @@ impl<'a> Admission<'a> {
             Box::pin(pods::check_resize(app, old, new)).await?;
         }
         groups::check(app, target, old, new).await?;
+        if app.plugins.has_optional {
+            Box::pin(optional::check(app, call, target, old, new)).await?;
+        }
         match &self.judges {
             Some(judges) => judges.validate(old, new).await,
             None => Ok(()),
@@ -335,7 +315,7 @@ async fn vouch(app: &App, node: &str, target: &Target, new: &Value) -> Result<()
 async fn complete(app: &App, user: &User, target: &Target, object: &mut Value) -> Result<(), Status> {
     let (resource, known) = (target.resource, || app.known.read());
     match (resource.group, resource.name) {
-        ("", "pods") => pods::complete(app, &target.namespace, object).await?,
+        ("", "pods") => pods::complete(app, target, object).await?,
         (kinds::CERTIFICATES, "certificatesigningrequests") => kinds::certificate::note_author(object, user),
         ("", "nodes") if app.admits(Plugin::TaintNodesByCondition) => taint(object),
         ("", "persistentvolumeclaims" | "persistentvolumes") => {

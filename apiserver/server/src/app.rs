@@ -141,7 +141,7 @@ impl App {
 
     /// Whether an admission plugin is on.
     pub(crate) fn admits(&self, plugin: Plugin) -> bool {
-        !self.config.plugins_off.contains(&plugin)
+        self.config.plugins.contains(&plugin)
     }
 
     /// The lease that a new event is stored under.

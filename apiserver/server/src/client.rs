@@ -104,7 +104,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let (running, shutdown) = (ended.clone().drop_guard(), ended.child_token());
     let (files, certificates) = (Contents::read(&config).await, Certificates::read(&config)?);
     let tokens = tokens(&config.authentication).await?;
-    let plugins = config.admission.as_deref().map(Plugins::read).transpose()?.unwrap_or_default();
+    let plugins = Plugins::read(&config).await?;
     let chain = Chain::read(&config.authorization).await?;
     let listener = transport::tcp::listen(config.listen)
         .await

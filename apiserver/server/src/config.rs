@@ -36,11 +36,13 @@ pub struct Config {
     pub authorization: Authorization,
     /// Which alpha and beta versions are served.
     pub runtime_config: RuntimeConfig,
-    /// Admission plugins that are off.
-    pub plugins_off: BTreeSet<Plugin>,
+    /// Admission plugins that are on.
+    pub plugins: BTreeSet<Plugin>,
+    /// How long a pod stays on a node that isn't ready, and on one that can't be reached, unless it says so itself.
+    pub tolerated_seconds: [i64; 2],
     /// Whether a container may be privileged at all.
     pub allows_privileged: bool,
-    /// An `AdmissionConfiguration`, which says what Pod Security demands of namespaces without labels, and what webhooks are shown.
+    /// An `AdmissionConfiguration`, which has the settings of plugins.
     pub admission: Option<PathBuf>,
     /// Client certificate and key shown to node agents, and the CA their certificates are checked with; PEM.
     pub kubelet: Option<KubeletClient>,

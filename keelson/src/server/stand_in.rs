@@ -118,8 +118,6 @@ const FIXED: &[(&str, &[&str], &str)] = &[
     ("audit-log-version", &["audit.k8s.io/v1"], "the audit log is of audit.k8s.io/v1"),
     ("authentication-token-webhook-cache-ttl", &["2m", "2m0s", "10s"], "a token's verdict is kept for 10 s"),
     ("cors-allowed-origins", &[""], "the API isn't for other sites' scripts"),
-    ("default-not-ready-toleration-seconds", &["300"], "it is 300; a MutatingAdmissionPolicy can make it another"),
-    ("default-unreachable-toleration-seconds", &["300"], "it is 300; a MutatingAdmissionPolicy can make it another"),
     ("disable-http2-serving", &["false"], "HTTP/2 is always offered"),
     ("emulated-version", &["", "1.36", "kube=1.36"], ONE_VERSION),
     ("emulation-forward-compatible", &["false"], ONE_VERSION),

@@ -20,7 +20,7 @@ fn its_name_says_whose_defaults_it_has() {
     let seen = |name| {
         let config = settings(name, flags).expect("settings");
         let has_beta = !config.runtime_config.is_off("resource.k8s.io", "v1beta2");
-        let restricts_nodes = !config.plugins_off.contains(&Plugin::NodeRestriction);
+        let restricts_nodes = config.plugins.contains(&Plugin::NodeRestriction);
         let checks_nodes = config.kubelet.expect("a certificate").ca.is_some();
         let wants_credentials = config.authentication.anonymous != Some(true);
         [
@@ -41,8 +41,10 @@ fn what_is_said_counts_beside_those_defaults() {
     let served = |flags| ["v1beta1", "v1beta2"].map(|it| !of(flags).runtime_config.is_off("resource.k8s.io", it));
     assert_eq!(served("--runtime-config=resource.k8s.io/v1beta2=true"), [false, true]);
     assert_eq!(served("--runtime-config=api/all=true --runtime-config=resource.k8s.io/v1beta2=false"), [true, false]);
-    let restricting = of("--enable-admission-plugins=NamespaceLifecycle,NodeRestriction");
-    assert!(!restricting.plugins_off.contains(&Plugin::NodeRestriction));
+    let restricting = of("--enable-admission-plugins=NamespaceLifecycle,NodeRestriction,AlwaysPullImages");
+    assert_eq!(&restricting.plugins - &of("").plugins, [Plugin::NodeRestriction, Plugin::AlwaysPullImages].into());
+    assert_eq!(&of("").plugins - &of("--disable-admission-plugins=Priority").plugins, [Plugin::Priority].into());
+    assert_eq!(of("--default-unreachable-toleration-seconds=7").tolerated_seconds, [300, 7]);
     // As Ansible spells them.
     assert!(of("--allow-privileged=True --service-account-lookup=True --profiling=False").allows_privileged);
     assert_eq!(of("--event-ttl=1s --event-ttl=2s").event_ttl, 2);
@@ -74,7 +76,7 @@ fn what_would_guard_less_than_is_asked_for_is_refused() {
         ("--authorization-mode=AlwaysAllow,Webhook --authorization-webhook-config-file=f", "nobody would ask"),
         ("--authorization-webhook-config-file=f", "nobody would ask the webhook"),
         ("--authorization-mode=RBAC,Webhook", "needs --authorization-webhook-config-file"),
-        ("--enable-admission-plugins=AlwaysPullImages", "\"AlwaysPullImages\" is no admission plugin"),
+        ("--enable-admission-plugins=AlwaysDeny", "\"AlwaysDeny\" is no admission plugin"),
         ("--enable-admission-plugins=Priority --disable-admission-plugins=Priority", "both enabled and disabled"),
     ] {
         let refusal = settings("kube-apiserver", flags).expect_err(flags).to_string();

@@ -7,14 +7,12 @@ use api::schema::{Element, Shape};
 use api::status::Status;
 use serde_json::Value;
 
-use super::append;
+use super::tolerations;
 use crate::meta;
 
 /// Where a pod has its overhead, and a class.
 const OWN: &str = "/spec/overhead";
 const FIXED: &str = "/overhead/podFixed";
-/// Tolerations that are each held against all others. A pod with more keeps its needless ones.
-const COMPARED_MAX: usize = 128;
 
 fn amounts<'a>(of: &'a Value, path: &str) -> Option<&'a Value> {
     meta::at(of, path).filter(|amounts| amounts.as_object().is_some_and(|amounts| !amounts.is_empty()))
@@ -47,28 +45,10 @@ pub fn admit(pod: &mut Value, class: Option<&Value>) -> Result<(), Status> {
         }
         pod["spec"]["nodeSelector"][key] = value.into();
     }
-    let is_new = |wanted: &&Value| !meta::items(pod, "/spec/tolerations").iter().any(|own| covers(own, wanted));
-    let wanted = meta::items(class, "/scheduling/tolerations").iter().filter(is_new).cloned().collect();
-    append(&mut pod["spec"], "tolerations", wanted);
-    if let Some(Value::Array(all)) = pod["spec"].get_mut("tolerations")
-        && class.get("scheduling").is_some()
-        && all.len() <= COMPARED_MAX
-    {
-        *all = needed(all);
+    if class.get("scheduling").is_some() {
+        tolerations::merge(pod, meta::items(class, "/scheduling/tolerations"));
     }
     Ok(())
-}
-
-/// The tolerations that no other covers, and the first of those that are the same. Source: `pkg/util/tolerations` MergeTolerations.
-fn needed(all: &[Value]) -> Vec<Value> {
-    let mut kept: Vec<Value> = Vec::new();
-    for (index, one) in all.iter().enumerate() {
-        let later = all.iter().skip(index).filter(|other| *other != one);
-        if !kept.iter().chain(later).any(|other| covers(other, one)) {
-            kept.push(one.clone());
-        }
-    }
-    kept
 }
 
 /// Holds a new pod against its class.
@@ -95,30 +75,10 @@ fn check_class(pod: &Value, class: Option<&Value>) -> Result<(), Status> {
     }
 }
 
-/// Whether one toleration makes another needless. Source: `pkg/util/tolerations` isSuperset.
-fn covers(wide: &Value, narrow: &Value) -> bool {
-    let is_same = |field| meta::text(wide, field) == meta::text(narrow, field);
-    let is_same_or_any = |field| is_same(field) || meta::text(wide, field).is_empty();
-    let seconds = |of: &Value| of["tolerationSeconds"].as_i64().unwrap_or(i64::MAX);
-    let takes_value = wide["operator"] == "Exists" || narrow["operator"] == "Equal" && is_same("/value");
-    wide == narrow
-        || is_same_or_any("/key") && is_same_or_any("/effect") && takes_value && seconds(wide) >= seconds(narrow)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn tolerations_are_held_against_each_other_only_while_they_are_few() {
-        let left_of = |count| {
-            let mut pod = json!({"spec": {"tolerations": vec![json!({"operator": "Exists"}); count]}});
-            admit(&mut pod, Some(&json!({"scheduling": {}}))).expect("admitted");
-            meta::items(&pod, "/spec/tolerations").len()
-        };
-        assert_eq!([128, 129].map(left_of), [1, 129]);
-    }
 
     #[test]
     fn a_pod_gets_what_its_runtime_needs() {

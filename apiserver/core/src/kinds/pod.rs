@@ -6,7 +6,7 @@ use api::quantity::Quantity;
 use api::status::{Cause, Status};
 use serde_json::{Value, json};
 
-use crate::{admission, meta};
+use crate::meta;
 
 /// A new pod is pending, whatever its author says.
 pub(super) fn on_create(object: &mut Value) {
@@ -138,10 +138,6 @@ fn add_expressions(term: &mut Value, labels: &Value, keys: &str, operator: &str)
 
 /// What admission gave a pod stays with it, though its author leaves it out.
 pub(super) fn keep_admitted(old: &Value, new: &mut Value) {
-    let is_default = |one: &Value| meta::text(one, "/key") == "node.kubernetes.io/not-ready";
-    if meta::items(old, "/spec/tolerations").iter().any(is_default) {
-        admission::tolerate(new);
-    }
     for field in ["priority", "preemptionPolicy"] {
         if let Some(value) = old["spec"].get(field).filter(|_| new["spec"].get(field).is_none()) {
             new["spec"][field] = value.clone();
@@ -209,7 +205,7 @@ pub(super) fn take_resources(taken: &mut Value, new: &Value) {
 }
 
 /// The quality-of-service class. Source: `pkg/apis/core/v1/helper/qos` ComputePodQOS.
-pub(super) fn qos_class(pod: &Value) -> &'static str {
+pub(crate) fn qos_class(pod: &Value) -> &'static str {
     let containers = || ["/spec/containers", "/spec/initContainers"].into_iter().flat_map(|p| meta::items(pod, p));
     let amount = |container: &Value, side: &str, resource: &str| {
         let text = container.get("resources")?.get(side)?.get(resource)?.as_str()?;

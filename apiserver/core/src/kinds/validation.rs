@@ -62,6 +62,7 @@ use crate::{custom, storage_form};
 
 pub(crate) use extension::embedded;
 pub(crate) use metadata::ANNOTATION_BYTES_MAX;
+pub(crate) use resources::is_extended;
 pub(crate) use seen::Seen;
 
 /// Largest size of all values of a ConfigMap or Secret together. Source: `pkg/apis/core/types.go` MaxSecretSize.

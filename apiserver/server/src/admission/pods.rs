@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use api::status::Status;
 use apiserver_core::admission::{
-    Plugin, limit_ranger, priority, resize, runtime_class, service_account, tolerate, topology,
+    Plugin, limit_ranger, priority, resize, runtime_class, service_account, tolerations, topology,
 };
 use apiserver_core::meta;
 use apiserver_core::options::{ListOptions, Query};
 use serde_json::Value;
 
-use super::{fetch, find, limit_ranges};
+use super::{fetch, find, limit_ranges, optional};
 use crate::app::App;
 use crate::read;
 use crate::router::Target;
@@ -21,7 +21,8 @@ const ACCOUNT_TRIES: u32 = 20;
 const ACCOUNT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Gives a new pod its limits, token, priority, tolerations, overhead and labels.
-pub(super) async fn complete(app: &App, namespace: &str, pod: &mut Value) -> Result<(), Status> {
+pub(super) async fn complete(app: &App, target: &Target, pod: &mut Value) -> Result<(), Status> {
+    let namespace = &target.namespace;
     if app.admits(Plugin::LimitRanger) {
         limit_ranger::fill(pod, limit_ranges(app, namespace).iter().map(Arc::as_ref));
     }
@@ -35,7 +36,10 @@ pub(super) async fn complete(app: &App, namespace: &str, pod: &mut Value) -> Res
         priority::admit(pod, app.known.read().all("priorityclasses", ""))?;
     }
     if app.admits(Plugin::DefaultTolerationSeconds) {
-        tolerate(pod);
+        tolerations::of_lost_nodes(&Value::Null, pod, app.config.tolerated_seconds);
+    }
+    if app.plugins.has_optional {
+        Box::pin(optional::complete(app, target, &Value::Null, pod)).await?;
     }
     if app.admits(Plugin::RuntimeClass) {
         let name = meta::text(pod, "/spec/runtimeClassName");
@@ -44,6 +48,21 @@ pub(super) async fn complete(app: &App, namespace: &str, pod: &mut Value) -> Res
     }
     let node = meta::text(pod, "/spec/nodeName").to_owned();
     label(app, pod, &node);
+    Ok(())
+}
+
+/// Gives the same to a new version of a pod, as far as that may change.
+pub(super) async fn amend(app: &App, target: &Target, old: &Value, pod: &mut Value) -> Result<(), Status> {
+    if target.subresource() == "resize" && app.admits(Plugin::LimitRanger) {
+        limit_ranger::fill(pod, limit_ranges(app, &target.namespace).iter().map(Arc::as_ref));
+    }
+    if target.sub.is_none() && app.admits(Plugin::DefaultTolerationSeconds) {
+        tolerations::of_lost_nodes(old, pod, app.config.tolerated_seconds);
+    }
+    if app.plugins.has_optional && matches!(target.subresource(), "" | "ephemeralcontainers") {
+        target.default(pod);
+        Box::pin(optional::complete(app, target, old, pod)).await?;
+    }
     Ok(())
 }
 

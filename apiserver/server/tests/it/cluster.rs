@@ -175,7 +175,8 @@ impl Cluster {
             authorization: Authorization::Chain(vec![Authorizer::Node, Authorizer::Roles]),
             runtime_config: Default::default(),
             // No controller makes the accounts that pods would need, nor looks after nodes.
-            plugins_off: [Plugin::ServiceAccount, Plugin::TaintNodesByCondition].into(),
+            plugins: &Plugin::usual() - &[Plugin::ServiceAccount, Plugin::TaintNodesByCondition].into(),
+            tolerated_seconds: [300; 2],
             allows_privileged: true,
             admission: None,
             kubelet: None,

@@ -112,7 +112,7 @@ fn each_sort_of_judges_can_be_switched_off() {
     ] {
         let refusal = write(&mut cluster).1.to_string();
         assert!(refusal.contains(judge), "{judge}: {refusal}");
-        cluster.config.plugins_off.insert(plugin.parse().expect("a plugin"));
+        cluster.config.plugins.remove(&plugin.parse().expect("a plugin"));
     }
     assert_eq!(write(&mut cluster).0, StatusCode::CREATED);
 }
@@ -493,7 +493,7 @@ fn the_audit_log_tells_what_webhooks_did_and_their_patches_only_beside_the_objec
 
 #[test]
 fn a_second_round_takes_neither_overhead_nor_account_from_a_pod() {
-    let cluster = Cluster::told(&[], |config, _| config.plugins_off.clear());
+    let cluster = Cluster::told(&[], |config, _| config.plugins = apiserver_server::Plugin::usual());
     post(&cluster, "/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}}));
     let class = json!({"metadata": {"name": "vm"}, "handler": "h", "overhead": {"podFixed": {"cpu": "1"}}});
     assert_eq!(post(&cluster, "/apis/node.k8s.io/v1/runtimeclasses", &class).0, 201);

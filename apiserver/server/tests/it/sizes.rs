@@ -146,7 +146,7 @@ fn long_lists_are_answered() {
 #[test]
 fn a_long_name_is_not_copied_for_each_element_of_a_list() {
     const PODS: &str = "/api/v1/namespaces/default/pods";
-    let cluster = Cluster::told(&[], |config, _| config.plugins_off.clear());
+    let cluster = Cluster::told(&[], |config, _| config.plugins = apiserver_server::Plugin::usual());
     post(&cluster, "/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}}));
     let (long, one) = ("x".repeat(1 << 20), json!([{"name": "c", "image": "i"}]));
     let mounted =
@@ -199,7 +199,7 @@ fn a_flow_schema_without_room_for_its_condition_does_not_stop_the_start() {
 #[test]
 fn an_account_that_grows_too_large_to_be_kept_in_memory_counts_as_it_is_now() {
     const DEFAULT: &str = "/api/v1/namespaces/default";
-    let cluster = Cluster::told(&[], |config, _| config.plugins_off.clear());
+    let cluster = Cluster::told(&[], |config, _| config.plugins = apiserver_server::Plugin::usual());
     let mut account = json!({"metadata": {"name": "robot"}});
     assert_eq!(post(&cluster, &format!("{DEFAULT}/serviceaccounts"), &account).0, 201);
     account["metadata"]["annotations"] = json!({"kubernetes.io/enforce-mountable-secrets": "true"});

@@ -30,7 +30,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-use apiserver_server::Config;
+use apiserver_server::{Config, Plugin};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -381,10 +381,18 @@ fn groups_that_lie_elsewhere_are_fetched_alike() {
 
 #[test]
 fn authorizers_are_asked_in_the_same_order() {
-    let script = script("authorizers");
-    let ask = async |server: &Server| talk::answers(server, &script).await;
-    let (theirs, ours) = both("authorizers", &[], settings::tell_authorizers, ask);
-    hold("authorizers", &theirs, &ours, 0);
+    converse_when_told("authorizers", settings::tell_authorizers, 0);
+}
+
+#[test]
+fn plugins_that_are_asked_for_admit_alike() {
+    converse_when_told("optional", settings::tell_plugins, 4);
+}
+
+fn converse_when_told(name: &str, tell: fn(&mut Config, &Path) -> &'static str, reworded_max: usize) {
+    let script = script(name);
+    let (theirs, ours) = both(name, &["ServiceAccount"], tell, async |server| talk::answers(server, &script).await);
+    hold(name, &theirs, &ours, reworded_max);
 }
 
 fn converse_under_settings(name: &str) {
@@ -439,7 +447,7 @@ fn both(
     let off = plugins_off.iter().chain(&["PodResizeValidator"]).map(|name| name.parse().expect("a plugin")).collect();
     let mut flags = "";
     let cluster = Cluster::told(&[], |config, place| {
-        config.plugins_off = off;
+        config.plugins = &Plugin::usual() - &off;
         flags = tell(config, &place(""));
     });
     let file = folder().join("answers").join(name).with_extension("json.gz");

@@ -37,8 +37,13 @@ pub(super) fn is_overcommitted(name: &str) -> bool {
     is_native(name) && !is_huge_page(name)
 }
 
+/// Whether it is that of an extended resource, such as a vendor's devices.
+pub(crate) fn is_extended(name: &str) -> bool {
+    !is_native(name) && !name.starts_with("requests.")
+}
+
 fn is_whole(name: &str) -> bool {
-    COUNTED.contains(&name) || (!is_native(name) && !name.starts_with("requests."))
+    COUNTED.contains(&name) || is_extended(name)
 }
 
 /// A name that quotas know.

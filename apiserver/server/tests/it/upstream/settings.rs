@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use apiserver_server::{AccountTokens, Authorization, Config, Providers};
+use apiserver_server::{AccountTokens, Authorization, Config, Plugin, Providers};
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
@@ -61,6 +61,30 @@ pub(super) fn tell_authorizers(config: &mut Config, dir: &Path) -> &'static str 
     }
     config.authorization = Authorization::File(placed(dir, "authorization.yaml"));
     "--authorization-config=authorization.yaml"
+}
+
+/// All plugins that are usually off. Who is asked about images answers as the last one's name says.
+pub(super) fn tell_plugins(config: &mut Config, dir: &Path) -> &'static str {
+    const FLAGS: &str = "--admission-control-config-file=optional.yaml --default-not-ready-toleration-seconds=20
+        --default-unreachable-toleration-seconds=40 --enable-admission-plugins=AlwaysPullImages,DenyServiceExternalIPs,\
+        EventRateLimit,ExtendedResourceToleration,ImagePolicyWebhook,LimitPodHardAntiAffinityTopology,\
+        OwnerReferencesPermissionEnforcement,PodNodeSelector,PodTolerationRestriction";
+    let address = outside::serve(dir, |_, review| {
+        let mut asked = review["spec"].clone();
+        asked.sort_all_objects();
+        let status = match asked["containers"].as_array().and_then(|all| all.last()?["image"].as_str()) {
+            Some("away") => return json!({"@code": 503}),
+            Some("no") => json!({"allowed": false}),
+            Some("echo") => json!({"allowed": false, "reason": asked.to_string()}),
+            _ => json!({"allowed": true}),
+        };
+        json!({"apiVersion": review["apiVersion"], "kind": review["kind"], "status": status})
+    });
+    kubeconfig(dir, &format!("https://{address}"));
+    let (_, names) = FLAGS.rsplit_once('=').expect("plugins");
+    config.plugins.extend(names.split(',').map(|name| name.parse::<Plugin>().expect("a plugin")));
+    (config.admission, config.tolerated_seconds) = (Some(placed(dir, "optional.yaml")), [20, 40]);
+    FLAGS
 }
 
 /// A copy of a file of settings in a cluster's folder, which is `$dir` in it.
