@@ -242,6 +242,8 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         advertise,
         tls_cert: certificate.cert,
         tls_key: certificate.key,
+        named_certificates: args.serving.tls_sni_cert_key.clone(),
+        tls: args.serving.terms(),
         client_ca: args.client_ca_file.clone(),
         authentication: args.authentication.settings(&authorization),
         authorization,

@@ -14,7 +14,7 @@ use rustls::{CipherSuite, ClientConfig, ServerConfig};
 
 pub use self::authorities::{Authorities, Distrust, Role};
 pub use self::handshake::{Clients, Trust};
-pub use self::provider::{provider, signing_key};
+pub use self::provider::{provider, provider_of, signing_key};
 pub use self::restrictions::{Restrictions, common_name};
 
 /// A certificate or key that can't be used.
@@ -78,6 +78,17 @@ fn settings(error: impl std::fmt::Display) -> TlsError {
     TlsError::Settings(error.to_string())
 }
 
+/// The hosts that the first certificate of a file is for, and its common name.
+///
+/// # Errors
+/// If the file holds none.
+pub fn names(cert: &Path) -> Result<Vec<String>, TlsError> {
+    let chain = Pem::read(cert)?.certificates()?;
+    let own = chain.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok());
+    let hosts = own.iter().flat_map(|own| own.valid_dns_names()).map(str::to_owned);
+    Ok(hosts.chain(chain.first().and_then(common_name)).collect())
+}
+
 /// A certificate and its key, from files.
 ///
 /// # Errors
@@ -100,16 +111,26 @@ pub fn pair(cert: &Pem, own: &Pem) -> Result<Arc<SingleCertAndKey>, TlsError> {
     Ok(Arc::new(CertifiedKey::new(chain, signer).into()))
 }
 
+/// What a server speaks; by default all that is safe.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// Not TLS 1.2.
+    pub is_tls13_only: bool,
+    /// As for [`provider_of`].
+    pub cipher_suites: Vec<String>,
+}
+
 /// The server's side, for HTTP/2 and HTTP/1.1.
 ///
 /// # Errors
 /// As [`identity`].
-pub fn server(clients: Clients, (cert, key): (&Path, &Path)) -> Result<Arc<ServerConfig>, TlsError> {
-    let mut provider = provider();
+pub fn server(clients: Clients, (cert, key): (&Path, &Path), terms: &Terms) -> Result<Arc<ServerConfig>, TlsError> {
+    let (mut provider, _) = provider_of(&terms.cipher_suites);
+    let versions = if terms.is_tls13_only { &[&rustls::version::TLS13][..] } else { rustls::DEFAULT_VERSIONS };
     // This order counts only in `suited`.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(versions)
         .map_err(settings)?
         .with_client_cert_verifier(Arc::new(clients))
         .with_cert_resolver(identity(cert, key)?);

@@ -26,7 +26,7 @@ impl Renewed {
     pub(crate) fn read(serving: &Serving) -> Result<Self, TlsError> {
         let written = written(serving);
         let greeted = Clients::optional(Authorities::read(&serving.client_ca)?);
-        let config = tls::server(greeted, (&serving.cert, &serving.key))?;
+        let config = tls::server(greeted, (&serving.cert, &serving.key), &tls::Terms::default())?;
         Ok(Self { written, config, clients: Authorities::read(&serving.client_ca)?.into(), serving: serving.clone() })
     }
 

@@ -7,6 +7,8 @@
 //!
 //! Source: apiserver `pkg/authentication/request/x509`, `pkg/server/dynamiccertificates`.
 
+use std::collections::HashMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,7 +21,7 @@ use transport::tls::{self, Authorities, Clients, Role, TlsError, Trust};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::app::{App, unix_now};
-use crate::config::{Config, KubeletClient};
+use crate::config::{Config, KubeletClient, NamedCertificate};
 use crate::reload::LOOK_EVERY;
 use crate::{authn, front_proxy};
 
@@ -33,6 +35,8 @@ pub(crate) struct Certificates {
 /// One reading of all files.
 struct Reading {
     server: Arc<ServerConfig>,
+    /// Instead of it for who asks for such a name; in lower case.
+    named: HashMap<String, Arc<ServerConfig>>,
     kubelet: Option<Arc<ClientConfig>>,
     clients: Authorities,
     /// Of the proxies that say who is asking.
@@ -74,6 +78,7 @@ impl Contents {
     /// To be read before the files are used: what changes in between is then seen as a change.
     pub(crate) async fn read(config: &Config) -> Self {
         let mut files: Vec<&PathBuf> = vec![&config.tls_cert, &config.tls_key];
+        files.extend(config.named_certificates.iter().flat_map(|named| [&named.cert, &named.key]));
         files.extend(&config.client_ca);
         files.extend(config.authentication.front_proxy.iter().map(|proxy| &proxy.ca));
         files
@@ -96,9 +101,18 @@ impl Reading {
             let why = "clients and proxies share a CA: without --requestheader-allowed-names any client can be anybody";
             return Err(TlsError::Settings(why.to_owned()));
         }
-        let server = tls::server(Clients::unjudged(&[&clients, &proxies]), (&config.tls_cert, &config.tls_key))?;
+        let serve = |cert, key| tls::server(Clients::unjudged(&[&clients, &proxies]), (cert, key), &config.tls);
+        let (server, mut named) = (serve(&config.tls_cert, &config.tls_key)?, HashMap::new());
+        // Names that are said go before those that certificates have, and then the earlier.
+        let (unsaid, said): (Vec<_>, Vec<_>) = config.named_certificates.iter().partition(|it| it.names.is_empty());
+        for NamedCertificate { cert, key, names } in said.into_iter().chain(unsaid) {
+            let (own, names) = (serve(cert, key)?, if names.is_empty() { &tls::names(cert)? } else { names });
+            for name in names {
+                named.entry(name.to_ascii_lowercase()).or_insert_with(|| own.clone());
+            }
+        }
         let kubelet = config.kubelet.as_ref().map(towards_nodes).transpose()?;
-        Ok(Arc::new(Self { server, kubelet, clients, proxies }))
+        Ok(Arc::new(Self { server, named, kubelet, clients, proxies }))
     }
 }
 
@@ -109,12 +123,23 @@ fn towards_nodes(KubeletClient { cert, key, ca }: &KubeletClient) -> Result<Arc<
 
 impl Certificates {
     pub(crate) fn read(config: &Config) -> Result<Self, TlsError> {
+        let (offered, unknown) = tls::provider_of(&config.tls.cipher_suites);
+        if !config.tls.is_tls13_only && offered.cipher_suites.iter().all(|suite| suite.tls13().is_some()) {
+            let why = "none of the cipher suites is offered, only those of ECDHE with AES-GCM or ChaCha20";
+            return Err(TlsError::Settings(why.to_owned()));
+        }
+        if !unknown.is_empty() {
+            tracing::warn!(?unknown, "these cipher suites aren't offered");
+        }
         Ok(Self { now: Reading::of(config)?.into(), told_at: AtomicI64::new(0) })
     }
 
-    /// For a new connection of a client's.
-    pub(crate) fn server(&self) -> Arc<ServerConfig> {
-        self.now.read().server.clone()
+    /// For a new connection of a client's, who has asked for a name, or else has only dialled an address.
+    pub(crate) fn server(&self, name: Option<&str>, dialled: IpAddr) -> Arc<ServerConfig> {
+        let now = self.now.read();
+        let name = name.map_or_else(|| dialled.to_canonical().to_string(), str::to_ascii_lowercase);
+        let wildcard = || now.named.get(&format!("*.{}", name.split_once('.')?.1));
+        now.named.get(&name).or_else(wildcard).unwrap_or(&now.server).clone()
     }
 
     /// For a new connection to a node's agent, if this server has a certificate for them.

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use kube::config::Kubeconfig;
 use serde_json::Value;
 use tower::util::BoxCloneSyncService;
+pub use transport::tls::Terms as TlsTerms;
 
 /// Settings of an apiserver. Read once; only files of certificates, of providers and of authorizers are looked at again.
 #[derive(Debug, Clone)]
@@ -28,6 +29,10 @@ pub struct Config {
     pub tls_cert: PathBuf,
     /// Serving key, PEM.
     pub tls_key: PathBuf,
+    /// Further ones, for clients who ask for certain names.
+    pub named_certificates: Vec<NamedCertificate>,
+    /// What clients may speak.
+    pub tls: TlsTerms,
     /// CA that signs client certificates, PEM; `None`: no certificate proves a user.
     pub client_ca: Option<PathBuf>,
     /// How users prove who they are, other than by client certificates.
@@ -84,6 +89,17 @@ pub struct Config {
     pub flags: BTreeMap<String, String>,
     /// Where requests are noted; `None`: nowhere.
     pub audit: Option<AuditLog>,
+}
+
+/// A serving certificate for some of the server's names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedCertificate {
+    /// Its chain, PEM.
+    pub cert: PathBuf,
+    /// Its key, PEM.
+    pub key: PathBuf,
+    /// Such as `api.example`, `*.example`, or an address for who names nothing; empty: those that it has itself.
+    pub names: Vec<String>,
 }
 
 /// How users prove who they are, other than by client certificates.

@@ -126,11 +126,12 @@ async fn connection(app: Arc<App>, place: &Arc<Place>, stream: TcpStream, peer: 
 
 async fn handshake(app: &App, place: &Arc<Place>, mut stream: TcpStream) -> std::io::Result<TlsStream<Paced>> {
     refuse_plain_http(&mut stream).await?;
-    let own = place.clone();
+    let (own, dialled) = (place.clone(), stream.local_addr()?.ip());
     let greeted = LazyConfigAcceptor::new(Acceptor::default(), pace(stream, move || own.reads())).await?;
     // What costs is the answer to that.
     place.await_handshake().await;
-    let server = transport::tls::suited(app.certificates.server(), greeted.client_hello().cipher_suites());
+    let hello = greeted.client_hello();
+    let server = transport::tls::suited(app.certificates.server(hello.server_name(), dialled), hello.cipher_suites());
     greeted.into_stream(server).await
 }
 

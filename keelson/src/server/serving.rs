@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use apiserver_server::Cidr;
+use apiserver_server::{Cidr, NamedCertificate, TlsTerms};
 use clap::Args;
 
 use crate::pki::{self, Pair};
@@ -34,6 +34,22 @@ pub(crate) struct ServingArgs {
     /// Without these: the folder of `apiserver.crt` and `apiserver.key`, which are made if neither is there
     #[arg(long, value_name = "FOLDER")]
     cert_dir: Option<PathBuf>,
+    /// Another certificate, for clients who ask for one of these names, or of its own if none is given; may be given several times
+    #[arg(long, value_name = "CERT,KEY[:NAME,…]", value_parser = named)]
+    pub(super) tls_sni_cert_key: Vec<NamedCertificate>,
+    /// The oldest version of TLS that clients may speak; none before 1.2 is
+    #[arg(long, value_name = "VERSION", value_parser = ["", "VersionTLS10", "VersionTLS11", "VersionTLS12", "VersionTLS13"])]
+    tls_min_version: Option<String>,
+    /// Cipher suites of TLS 1.2, separated by commas; those that aren't of ECDHE with AES-GCM or ChaCha20 are left out
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    tls_cipher_suites: Vec<String>,
+}
+
+fn named(text: &str) -> Result<NamedCertificate, String> {
+    let (files, names) = text.split_once(':').unwrap_or((text, ""));
+    let (cert, key) = files.split_once(',').ok_or("a certificate's file and its key's are needed")?;
+    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    Ok(NamedCertificate { cert: cert.trim().into(), key: key.trim().into(), names })
 }
 
 /// What they come to.
@@ -44,6 +60,11 @@ pub(super) struct Serving {
 }
 
 impl ServingArgs {
+    pub(super) fn terms(&self) -> TlsTerms {
+        let is_tls13_only = self.tls_min_version.as_deref() == Some("VersionTLS13");
+        TlsTerms { is_tls13_only, cipher_suites: crate::store_args::list(&self.tls_cipher_suites) }
+    }
+
     /// `services` is the first range of cluster IPs, in which the `kubernetes` Service is.
     pub(super) fn settings(&self, services: Cidr) -> Result<Serving> {
         let bound = self.listen.map(|listen| listen.ip()).or(self.bind_address);

@@ -141,7 +141,6 @@ const FIXED: &[(&str, &[&str], &str)] = &[
     ("runtime-config-emulation-forward-compatible", &["false"], ONE_VERSION),
     ("service-account-lookup", &["true"], "tokens are always looked up"),
     ("storage-backend", &["etcd3"], "the store speaks etcd's v3 API"),
-    ("tls-min-version", &["VersionTLS12"], "TLS 1.2 and 1.3 are spoken"),
 ];
 
 const MISSING: &[(&str, &str)] = &[
@@ -157,9 +156,7 @@ const MISSING: &[(&str, &str)] = &[
     ("requestheader-uid-headers", "proxies tell a user's name, groups and extras, and no uid"),
     ("service-account-signing-endpoint", "tokens are signed by --service-account-signing-key-file"),
     ("strict-transport-security-directives", "the API isn't for browsers"),
-    ("tls-cipher-suites", "there are only those of ECDHE with AES-GCM or ChaCha20"),
     ("tls-curve-preferences", "curves can't be chosen"),
-    ("tls-sni-cert-key", "there is one certificate: give it all names"),
     ("tracing-config-file", "there is no tracing"),
 ];
 

@@ -51,6 +51,15 @@ fn what_is_said_counts_beside_those_defaults() {
 }
 
 #[test]
+fn tls_is_told_as_to_kube_apiserver() {
+    let flags = "--tls-min-version=VersionTLS13 --tls-cipher-suites=A,B --tls-sni-cert-key=c,k:a.example,::1 --tls-sni-cert-key=d,l";
+    let Config { tls, named_certificates, .. } = settings("kube-apiserver", flags).expect("settings");
+    assert_eq!((tls.is_tls13_only, tls.cipher_suites.join(" ")), (true, "A B".to_owned()));
+    let shown = named_certificates.iter().map(|it| format!("{:?} {:?} {:?}", it.cert, it.key, it.names));
+    assert_eq!(Vec::from_iter(shown), [r#""c" "k" ["a.example", "::1"]"#, r#""d" "l" []"#]);
+}
+
+#[test]
 fn no_stranger_is_let_in_where_everybody_may_do_everything() {
     for (name, flags) in [("kube-apiserver", ""), ("keelson", "--anonymous-auth --authorization-mode=AlwaysAllow")] {
         assert_eq!(settings(name, flags).expect("settings").authentication.anonymous, Some(false));

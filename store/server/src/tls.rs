@@ -123,28 +123,12 @@ fn versions(tls: &Tls) -> Vec<&'static SupportedProtocolVersion> {
     all.into_iter().filter(|(version, _)| tls.speaks(*version)).map(|(_, version)| version).collect()
 }
 
-/// The name that Go and IANA give a suite.
-fn suite_name(suite: &rustls::SupportedCipherSuite) -> String {
-    suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
-}
-
 /// What encrypts and signs, with the suites that were chosen.
 fn provider(tls: &Tls) -> Result<Arc<CryptoProvider>, TlsError> {
-    let mut provider = transport::tls::provider();
-    let known: Vec<String> = provider.cipher_suites.iter().map(suite_name).collect();
-    // Go's older names of two suites have no hash in them.
-    let is_named = |named: &str, name: &str| name == named || name.strip_suffix("_SHA256") == Some(named);
-    for named in &tls.cipher_suites {
-        if !known.iter().any(|name| is_named(named, name)) {
-            return Err(wrong(format!("--cipher-suites: {named} isn't offered; there are {}", known.join(", "))));
-        }
-    }
-    if !tls.cipher_suites.is_empty() {
-        provider.cipher_suites.retain(|suite| {
-            suite.tls13().is_some() || tls.cipher_suites.iter().any(|named| is_named(named, &suite_name(suite)))
-        });
-    }
-    Ok(Arc::new(provider))
+    let (provider, unknown) = transport::tls::provider_of(&tls.cipher_suites);
+    let refuse =
+        |named| wrong(format!("--cipher-suites: {named} isn't offered, only those of ECDHE with AES-GCM or ChaCha20"));
+    unknown.first().map_or_else(|| Ok(Arc::new(provider)), |named| Err(refuse(named)))
 }
 
 fn server(tls: &Tls) -> Result<ServerConfig, TlsError> {

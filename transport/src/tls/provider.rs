@@ -14,7 +14,7 @@ use rustls::pki_types::{
     alg_id,
 };
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
-use rustls::{Error, SignatureAlgorithm, SignatureScheme};
+use rustls::{Error, SignatureAlgorithm, SignatureScheme, SupportedCipherSuite};
 use sha2::{Digest as _, Sha256, Sha384, Sha512};
 
 type Ways = &'static [&'static dyn SignatureVerificationAlgorithm];
@@ -29,6 +29,22 @@ const BY_SHA256: Ways = &[&Ecdsa(Curve::P521, Hash::Sha256)];
 #[must_use]
 pub fn provider() -> CryptoProvider {
     CryptoProvider { signature_verification_algorithms: algorithms(), key_provider: &Keys, ..ring::default_provider() }
+}
+
+/// The same with those suites of TLS 1.2 that are named as by Go and IANA, or all if none is; and the names that mean none here.
+/// Those of 1.3 aren't chosen, as in Go.
+#[must_use]
+pub fn provider_of(names: &[String]) -> (CryptoProvider, Vec<&String>) {
+    let means = |named: &str, suite: &SupportedCipherSuite| {
+        let name = suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_");
+        // Go's older names of two suites have no hash in them.
+        name == named || name.strip_suffix("_SHA256") == Some(named)
+    };
+    let mut provider = provider();
+    let unknown = names.iter().filter(|named| !provider.cipher_suites.iter().any(|it| means(named, it))).collect();
+    let is_named = |suite: &SupportedCipherSuite| names.iter().any(|named| means(named, suite));
+    provider.cipher_suites.retain(|suite| names.is_empty() || suite.tls13().is_some() || is_named(suite));
+    (provider, unknown)
 }
 
 /// The ways in which others may have signed. Those of `ring` come first, for they are several times as fast.

@@ -6,10 +6,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use apiserver_server::{NamedCertificate, TlsTerms, start};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Method;
-use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose as Usage, Issuer, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose as Usage, Issuer, KeyPair, SanType};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -248,4 +249,56 @@ fn a_webhook_may_be_its_own_authority_but_not_somebody_elses() {
         until("it is asked", || told().contains(&name));
         assert!(told().contains(outcome), "{}", told());
     }
+}
+
+/// What `openssl` tells of a handshake; `None` if there is none.
+fn greeted(cluster: &Cluster, arguments: &str) -> Option<String> {
+    let line = format!("s_client -brief -connect {} {arguments}", cluster.address);
+    let output = Command::new("openssl").args(line.split_whitespace()).output().expect("openssl");
+    Some(String::from_utf8_lossy(&output.stderr).into_owned()).filter(|told| told.contains("CONNECTION ESTABLISHED"))
+}
+
+#[test]
+fn clients_speak_only_what_is_allowed() {
+    let allowed = ["TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305", "TLS_RSA_WITH_AES_128_CBC_SHA"].map(str::to_owned);
+    let mut cluster = Cluster::told(&[], |config, _| config.tls.cipher_suites = allowed.clone().into());
+    let taken = |cluster: &Cluster| {
+        ["-tls1_2 -cipher CHACHA20", "-tls1_2 -cipher AESGCM", "-tls1_3"].map(|it| greeted(cluster, it).is_some())
+    };
+    assert_eq!(taken(&cluster), [true, false, true]);
+    cluster.config.tls.is_tls13_only = true;
+    cluster.restart();
+    assert_eq!(taken(&cluster), [false, false, true]);
+
+    // To speak 1.3 alone would shut out whom these were chosen for.
+    cluster.config.tls = TlsTerms { is_tls13_only: false, cipher_suites: allowed[1..].into() };
+    let refusal = cluster.runtime.block_on(start(cluster.config.clone(), Default::default())).err().expect("refused");
+    assert!(refusal.to_string().contains("none of the cipher suites is offered"), "{refusal}");
+}
+
+#[test]
+fn who_asks_for_a_name_is_shown_its_certificate() {
+    let mut cluster = Cluster::start();
+    let hosts = ["*.sea.example", "said.example"].map(|host| SanType::DnsName(host.try_into().expect("a name")));
+    issue(&cluster, "wide", |it| it.subject_alt_names = hosts.into());
+    issue(&cluster, "narrow", |_| {});
+    let named = |name: &str, names: &[&str]| {
+        let [cert, key] = ["crt", "key"].map(|end| cluster.dir.path().join(name).with_extension(end));
+        NamedCertificate { cert, key, names: names.iter().map(ToString::to_string).collect() }
+    };
+    cluster.config.named_certificates =
+        vec![named("wide", &[]), named("narrow", &["Said.example", "own.sea.example", "127.0.0.1"])];
+    cluster.restart();
+    let is_shown = |arguments: &str, whose: &str| greeted(&cluster, arguments).expect(arguments).contains(whose);
+    for (arguments, whose) in [
+        ("-servername any.sea.example", "wide"),
+        ("-servername own.sea.example", "narrow"),
+        ("-servername said.example", "narrow"),
+        ("-servername too.deep.sea.example", "kube-apiserver"),
+        ("-noservername", "narrow"),
+    ] {
+        assert!(is_shown(arguments, whose), "{arguments}");
+    }
+    issue(&cluster, "narrow", |it| it.distinguished_name.push(DnType::OrganizationName, "renewed"));
+    until("it isn't read anew", || is_shown("-noservername", "renewed"));
 }

@@ -158,6 +158,8 @@ impl Cluster {
             advertise: Ipv4Addr::LOCALHOST.into(),
             tls_cert: path("server.crt"),
             tls_key: path("server.key"),
+            named_certificates: Vec::new(),
+            tls: Default::default(),
             client_ca: Some(path("ca.crt")),
             authentication: Authentication {
                 token_file: Some(path("tokens")),

@@ -96,7 +96,8 @@ async fn shake(server: ServerConfig, client: ClientConfig) -> Result<Seen, Strin
     connected.map_err(|e| format!("client: {e}"))?;
     let stream = accepted.map_err(|e| format!("server: {e}"))?;
     let connection = stream.get_ref().1;
-    let suite = connection.negotiated_cipher_suite().map(|suite| suite_name(&suite)).unwrap_or_default();
+    let suite =
+        connection.negotiated_cipher_suite().and_then(|suite| suite.suite().as_str()).unwrap_or_default().to_owned();
     let name = common_name(connection.peer_certificates()).map(|name| name.to_string());
     Ok(Seen { version: connection.protocol_version().expect("a version"), suite, name })
 }
@@ -206,7 +207,7 @@ async fn versions_and_suites_are_those_that_were_chosen() {
     }
     let weak = Tls { cipher_suites: vec!["TLS_RSA_WITH_AES_128_CBC_SHA".to_owned()], ..any };
     let refused = server(&weak).expect_err("weak").to_string();
-    assert!(refused.contains("TLS_RSA_WITH_AES_128_CBC_SHA isn't offered; there are TLS_"), "{refused}");
+    assert!(refused.contains("TLS_RSA_WITH_AES_128_CBC_SHA isn't offered, only those of ECDHE"), "{refused}");
 }
 
 /// A certificate that signed itself, as a CA's; what it is for, and until which year.
