@@ -5,6 +5,7 @@
 //! of the store, if one is to run here.
 
 mod admission;
+mod audit;
 mod authentication;
 mod authorization;
 mod serving;
@@ -19,8 +20,9 @@ use std::time::Duration;
 use admission::AdmissionArgs;
 use anyhow::{Context, Result, anyhow, ensure};
 use apiserver_server::{
-    AuditLog, Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, RuntimeConfig, StoreConfig, StoreTls,
+    Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, RuntimeConfig, StoreConfig, StoreTls,
 };
+use audit::AuditArgs;
 use authentication::AuthenticationArgs;
 use authorization::AuthorizationArgs;
 use clap::{ArgAction, Args, FromArgMatches as _};
@@ -102,21 +104,8 @@ pub(crate) struct ServerArgs {
     /// What lies encrypted in the store, and by which keys: an `EncryptionConfiguration`
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
-    /// Which requests are noted in --audit-log-path, and how much of them: a `Policy` of `audit.k8s.io`
-    #[arg(long, value_name = "FILE", requires = "audit_log_path")]
-    audit_policy_file: Option<PathBuf>,
-    /// Where requests are noted, a line of JSON each; `-`: standard output
-    #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
-    audit_log_path: Option<PathBuf>,
-    /// MiB after which another audit log is begun; 0: never
-    #[arg(long, default_value_t = 100)]
-    audit_log_maxsize: u64,
-    /// Earlier audit logs that are kept; 0: all
-    #[arg(long, default_value_t = 10)]
-    audit_log_maxbackup: usize,
-    /// Days for which earlier audit logs are kept; 0: for ever
-    #[arg(long, default_value_t = 0)]
-    audit_log_maxage: u32,
+    #[command(flatten)]
+    audit: AuditArgs,
     /// Client certificate shown to node agents
     #[arg(long, visible_alias = "kubelet-client-certificate", requires = "kubelet_key_file")]
     kubelet_cert_file: Option<PathBuf>,
@@ -271,13 +260,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         definitions_bytes_max: usize::from(args.max_mib_for_definitions) << 20,
         encryption: args.encryption_provider_config.clone(),
         flags: args.flags.clone(),
-        audit: args.audit_policy_file.clone().zip(args.audit_log_path.clone()).map(|(policy, file)| AuditLog {
-            policy,
-            file,
-            bytes_max: args.audit_log_maxsize.saturating_mul(1 << 20),
-            backups_max: args.audit_log_maxbackup,
-            days_max: args.audit_log_maxage,
-        }),
+        audit: args.audit.settings(),
     })
 }
 

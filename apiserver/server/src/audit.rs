@@ -1,15 +1,15 @@
 //! The audit log: a line of JSON for each request that its policy wants to know of (`apiserver_core::audit`).
 //!
-//! Lines go to one writer through a queue; while that is full, requests wait.
+//! Lines go to one writer through a queue; while that is full, requests wait. He gives them to the [`file`] and to the [`webhook`].
 //!
 //! Invariants
 //!   A1  A request that was taken up is noted as complete, also if its client hangs up: what he wrote may be in the store.
 //!   A2  None is taken up while the queue is full, so the lines that wait for it are no more than the requests that were open.
 
 mod file;
+mod webhook;
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 use std::sync::Arc;
 
 use api::decode::{self, Validation};
@@ -22,6 +22,7 @@ use apiserver_core::negotiate::{self, Encoding};
 use apiserver_core::request::ResourcePath;
 use apiserver_core::user::User;
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use http::request::Parts;
 use http::{HeaderMap, Response};
 use http_body::Body as _;
@@ -31,7 +32,8 @@ use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use crate::config::{AuditLog, ConfigError, read_yaml};
+use self::webhook::Outbox;
+use crate::config::{Auditing, ConfigError, read_yaml};
 use crate::held::{Account, Held};
 use crate::http::{Body, Upgraded, full, holding, timed_out};
 use crate::large;
@@ -47,6 +49,7 @@ pub(crate) struct Peer(pub(crate) SocketAddr);
 pub(crate) struct Audit {
     policy: Policy,
     queue: Queue,
+    outbox: Option<Outbox>,
 }
 
 /// A line, and its room in the queue.
@@ -76,6 +79,11 @@ impl Queue {
         if !room.is_ok_and(|room| self.lines.send((line, room)).is_ok()) {
             tracing::error!("the audit log has ended: a request goes unwritten");
         }
+    }
+
+    /// Waits until all lines that were sent are dealt with.
+    async fn drained(&self) {
+        drop(self.room.acquire_many(self.bytes_max).await);
     }
 
     /// Gives the line back if there is no room now.
@@ -176,17 +184,32 @@ fn understood(bytes: &Bytes, ty: Option<api::schema::TypeId>) -> Value {
 }
 
 impl Audit {
-    /// Reads the policy and opens the log.
-    pub(crate) fn open(settings: &AuditLog) -> Result<Self, ConfigError> {
-        let refuse = |path: &Path, why: &dyn std::fmt::Display| {
-            ConfigError::of("audit log", format!("{}: {why}", path.display()))
-        };
-        let policy = Policy::parse(&read_yaml("audit policy", &settings.policy)?)
-            .map_err(|why| refuse(&settings.policy, &why))?;
-        let log = file::Log::open(settings).map_err(|error| refuse(&settings.file, &error))?;
-        let (queue, waiting) = Queue::new(QUEUE_BYTES_MAX);
-        tokio::task::spawn_blocking(move || log.keep(waiting));
-        Ok(Self { policy, queue })
+    /// Reads the policy, and opens the ways to the file and to the webhook.
+    pub(crate) async fn open(settings: &Auditing) -> Result<Self, ConfigError> {
+        let policy = Policy::parse(&read_yaml("audit policy", &settings.policy)?);
+        let policy = policy.map_err(|why| ConfigError::of_file("audit log", &settings.policy, why))?;
+        let open = |log| file::Log::open(log).map_err(|error| ConfigError::of_file("audit log", &log.file, error));
+        let mut log = settings.log.as_ref().map(open).transpose()?;
+        let outbox = OptionFuture::from(settings.webhook.as_ref().map(Outbox::open)).await.transpose()?;
+        let ((queue, mut waiting), copies) = (Queue::new(QUEUE_BYTES_MAX), outbox.clone());
+        tokio::task::spawn_blocking(move || {
+            while let Some(first) = waiting.blocking_recv() {
+                let lines = std::iter::once(first).chain(std::iter::from_fn(|| waiting.try_recv().ok()));
+                let lines = lines.inspect(|(line, _)| copies.iter().for_each(|outbox| outbox.offer(line)));
+                match &mut log {
+                    Some(log) => log.take(lines),
+                    None => lines.for_each(drop),
+                }
+            }
+        });
+        Ok(Self { policy, queue, outbox })
+    }
+
+    /// Gives the webhook a last chance for what has been noted, when the server ends.
+    pub(crate) async fn close(&self) {
+        if let Some(outbox) = &self.outbox {
+            outbox.close(self.queue.drained()).await;
+        }
     }
 
     /// Begins to note a request; `None` if nobody wants to know of it. `own` is who sent it, `acted` as whom he acts, and how.
@@ -409,7 +432,7 @@ mod tests {
     async fn who_goes_while_the_queue_is_full_is_noted_unless_nothing_was_done_for_him() {
         let policy = Policy::parse(&json!({"kind": "Policy", "rules": [{"level": "Metadata"}]})).expect("a policy");
         let (queue, mut lines) = Queue::new(1);
-        let (audit, remarks) = (Audit { policy, queue }, Arc::default());
+        let (audit, remarks) = (Audit { policy, queue, outbox: None }, Arc::default());
         let [mut first, mut second] = ["/first", "/second"].map(|path| {
             let (parts, ()) = http::Request::get(path).body(()).expect("a request").into_parts();
             audit.begin(&User::default(), None, &Attributes::of_path("get", path), &parts, None).expect("wanted")

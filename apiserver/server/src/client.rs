@@ -8,7 +8,7 @@ use ::http::header::USER_AGENT;
 use ::http::{HeaderValue, Request, Response};
 use api::status::Status;
 use apiserver_core::user::{MASTERS, User};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -112,7 +112,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let address = listener.local_addr().map_err(|source| StartError::Listen { address: config.listen, source })?;
     let vault = Vault::read(config.encryption.as_deref()).await?;
     tokio::spawn(vault.clone().keep(ended.clone()));
-    let audit = config.audit.as_ref().map(Audit::open).transpose()?;
+    let audit = OptionFuture::from(config.audit.as_ref().map(Audit::open)).await.transpose()?;
     let storage = Storage::connect(&config.store, vault).await.map_err(|e| StartError::Store(e.to_string()))?;
     let revision = first_revision(&storage).await?;
     check_layout(&storage).await?;
@@ -142,7 +142,8 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let (served, kept) = (app.clone(), app.clone());
     let serving = tokio::spawn(async move {
         let _running = running;
-        connections::serve(served, listener, &ended).await;
+        connections::serve(served.clone(), listener, &ended).await;
+        OptionFuture::from(served.audit.as_ref().map(Audit::close)).await;
     });
     tokio::spawn(async move {
         let _serves = kept.shutdown.clone().drop_guard();
@@ -163,10 +164,7 @@ async fn tokens(settings: &Authentication) -> Result<Tokens, StartError> {
     let fixed = StaticTokens::new(&text).map_err(|e| StartError::Tokens(e.to_string()))?;
     let issuer = settings.account_tokens.as_ref().map(Issuer::new).transpose();
     let issuer = issuer.map_err(|e| StartError::Keys(Box::new(e)))?;
-    let remote = match &settings.webhook {
-        None => None,
-        Some(webhook) => Some(Remote::of_tokens(webhook).await?),
-    };
+    let remote = OptionFuture::from(settings.webhook.as_ref().map(Remote::of_tokens)).await.transpose()?;
     Ok(Tokens::new(fixed, issuer, settings.bootstrap_tokens, Believed::read(settings)?, remote))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -87,8 +87,8 @@ pub struct Config {
     pub encryption: Option<PathBuf>,
     /// The flags that all this was made of, for `/flagz`. Monitoring may read them.
     pub flags: BTreeMap<String, String>,
-    /// Where requests are noted; `None`: nowhere.
-    pub audit: Option<AuditLog>,
+    /// Which requests are noted, and where; `None`: none.
+    pub audit: Option<Auditing>,
 }
 
 /// A serving certificate for some of the server's names.
@@ -178,11 +178,31 @@ pub struct FrontProxy {
     pub extra_prefixes: Vec<String>,
 }
 
-/// The audit log.
+/// Which requests are noted, and where.
 #[derive(Debug, Clone)]
-pub struct AuditLog {
+pub struct Auditing {
     /// A `Policy` of `audit.k8s.io`, which says what is noted.
     pub policy: PathBuf,
+    /// Requests wait for it if they must.
+    pub log: Option<AuditLog>,
+    /// No request waits for him.
+    pub webhook: Option<AuditWebhook>,
+}
+
+/// Somebody outside who is sent the events of the audit log.
+#[derive(Debug, Clone)]
+pub struct AuditWebhook {
+    /// Where he is and how he is spoken to; its server is the whole URL.
+    pub kubeconfig: PathBuf,
+    /// Events that are sent together.
+    pub batch_max: NonZeroUsize,
+    /// How long the first of them waits for the others.
+    pub wait_max: Duration,
+}
+
+/// The audit log's file.
+#[derive(Debug, Clone)]
+pub struct AuditLog {
     /// The file, a line of JSON for each request; `-`: standard output.
     pub file: PathBuf,
     /// Bytes after which another file is begun; 0: never.

@@ -76,9 +76,9 @@ mod written;
 
 pub use client::{Apiserver, StartError, start};
 pub use config::{
-    AccountTokens, AuditLog, Authentication, Authorization, Authorizer, AuthorizingWebhook, Cidr, Config, ConfigError,
-    FrontProxy, KubeletClient, MemberCalls, MemberTxn, NamedCertificate, OidcProvider, Plugin, Providers,
-    RuntimeConfig, StoreConfig, StoreTls, TlsTerms, Webhook,
+    AccountTokens, AuditLog, AuditWebhook, Auditing, Authentication, Authorization, Authorizer, AuthorizingWebhook,
+    Cidr, Config, ConfigError, FrontProxy, KubeletClient, MemberCalls, MemberTxn, NamedCertificate, OidcProvider,
+    Plugin, Providers, RuntimeConfig, StoreConfig, StoreTls, TlsTerms, Webhook,
 };
 pub use scheduler::{Asked, QUESTIONS_PATH};
 pub use transport::tls::TlsError;

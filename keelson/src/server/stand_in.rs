@@ -29,7 +29,8 @@ pub(super) const KUBE_APISERVER: ForeignFlags =
     ForeignFlags { here: "the server", idle: IDLE, idle_switches: IDLE_SWITCHES, fixed: FIXED, missing: MISSING };
 
 const AUDIT_IN_TURN: &str = "lines of the audit log are written as they come, and whole";
-const NO_AUDIT_WEBHOOK: &str = "the audit log goes to --audit-log-path alone";
+const AUDIT_SENT: &str =
+    "events are sent whole, a batch after the other; 32 MiB may wait, and a batch is tried for five minutes";
 const NO_CANDIDATES: &str = "nobody here elects among the candidates for a lease";
 const NO_PEERS: &str = "all servers over a store serve the same, and pass nothing on";
 const NO_PROFILER: &str = "there is no profiler in it";
@@ -48,19 +49,15 @@ const IDLE: &[(&str, &str)] = &[
     ("audit-log-batch-throttle-qps", AUDIT_IN_TURN),
     ("audit-log-truncate-max-batch-size", AUDIT_IN_TURN),
     ("audit-log-truncate-max-event-size", AUDIT_IN_TURN),
-    ("audit-webhook-batch-buffer-size", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-batch-initial-backoff", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-batch-max-size", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-batch-max-wait", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-batch-throttle-burst", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-batch-throttle-enable", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-batch-throttle-qps", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-initial-backoff", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-mode", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-truncate-enabled", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-truncate-max-batch-size", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-truncate-max-event-size", NO_AUDIT_WEBHOOK),
-    ("audit-webhook-version", NO_AUDIT_WEBHOOK),
+    ("audit-webhook-batch-buffer-size", AUDIT_SENT),
+    ("audit-webhook-batch-initial-backoff", AUDIT_SENT),
+    ("audit-webhook-batch-throttle-burst", AUDIT_SENT),
+    ("audit-webhook-batch-throttle-enable", AUDIT_SENT),
+    ("audit-webhook-batch-throttle-qps", AUDIT_SENT),
+    ("audit-webhook-initial-backoff", AUDIT_SENT),
+    ("audit-webhook-truncate-enabled", AUDIT_SENT),
+    ("audit-webhook-truncate-max-batch-size", AUDIT_SENT),
+    ("audit-webhook-truncate-max-event-size", AUDIT_SENT),
     ("contention-profiling", NO_PROFILER),
     ("coordinated-leadership-lease-duration", NO_CANDIDATES),
     ("coordinated-leadership-renew-deadline", NO_CANDIDATES),
@@ -116,6 +113,8 @@ const FIXED: &[(&str, &[&str], &str)] = &[
     ("audit-log-mode", &["blocking", "batch"], "requests wait only while 8 MiB of the audit log aren't written"),
     ("audit-log-truncate-enabled", &["false"], AUDIT_IN_TURN),
     ("audit-log-version", &["audit.k8s.io/v1"], "the audit log is of audit.k8s.io/v1"),
+    ("audit-webhook-mode", &["batch"], "no request waits for the audit webhook; for --audit-log-path they do"),
+    ("audit-webhook-version", &["audit.k8s.io/v1"], "the audit log is of audit.k8s.io/v1"),
     ("authentication-token-webhook-cache-ttl", &["2m", "2m0s", "10s"], "a token's verdict is kept for 10 s"),
     ("cors-allowed-origins", &[""], "the API isn't for other sites' scripts"),
     ("disable-http2-serving", &["false"], "HTTP/2 is always offered"),
@@ -147,7 +146,6 @@ const MISSING: &[(&str, &str)] = &[
     ("admission-control", "say it with --enable-admission-plugins and --disable-admission-plugins"),
     ("allow-metric-labels", OWN_METRICS),
     ("allow-metric-labels-manifest", OWN_METRICS),
-    ("audit-webhook-config-file", NO_AUDIT_WEBHOOK),
     ("authorization-policy-file", "there is no ABAC: give roles"),
     ("disabled-metrics", OWN_METRICS),
     ("egress-selector-config-file", "nodes, pods and Services are dialled directly"),

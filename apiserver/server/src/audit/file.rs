@@ -6,8 +6,6 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use tokio::sync::mpsc;
-
 use super::Waiting;
 use crate::app::unix_now;
 use crate::config::AuditLog;
@@ -37,16 +35,14 @@ impl Log {
         Ok(Self { settings: settings.clone(), file: BufWriter::new(file), bytes })
     }
 
-    /// Writes until nobody sends any more.
-    pub(super) fn keep(mut self, mut lines: mpsc::UnboundedReceiver<Waiting>) {
-        while let Some(first) = lines.blocking_recv() {
-            let mut written = Ok(());
-            for (line, _room) in std::iter::once(first).chain(std::iter::from_fn(|| lines.try_recv().ok())) {
-                written = written.and_then(|()| self.write(&line));
-            }
-            if let Err(error) = written.and_then(|()| self.file.flush()) {
-                tracing::error!(%error, file = %self.settings.file.display(), "the audit log can't be written");
-            }
+    /// Writes lines, until there are no more for now.
+    pub(super) fn take(&mut self, lines: impl Iterator<Item = Waiting>) {
+        let mut written = Ok(());
+        for (line, _room) in lines {
+            written = written.and_then(|()| self.write(&line));
+        }
+        if let Err(error) = written.and_then(|()| self.file.flush()) {
+            tracing::error!(%error, file = %self.settings.file.display(), "the audit log can't be written");
         }
     }
 
@@ -113,8 +109,7 @@ mod tests {
         let file = dir.path().join("audit.log");
         // Not ours, though it is called alike.
         std::fs::write(dir.path().join("audit-2025.log"), "notes\n").expect("a file");
-        let settings =
-            AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2, days_max: 0 };
+        let settings = AuditLog { file: file.clone(), bytes_max: 10, backups_max: 2, days_max: 0 };
         let mut log = Log::open(&settings).expect("a log");
         for line in ["first", "second", "third", "fourth", "fifth"] {
             log.write(line).expect("written");
@@ -134,8 +129,7 @@ mod tests {
     fn a_log_that_was_taken_away_is_begun_anew() {
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("audit.log");
-        let settings =
-            AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 10, backups_max: 2, days_max: 0 };
+        let settings = AuditLog { file: file.clone(), bytes_max: 10, backups_max: 2, days_max: 0 };
         let mut log = Log::open(&settings).expect("a log");
         log.write("first").expect("written");
         std::fs::remove_file(&file).expect("deleted");
@@ -154,7 +148,7 @@ mod tests {
         });
         for (days_max, left) in [(0, [true, true]), (u32::MAX, [true, true]), (30, [false, true])] {
             let file = dir.path().join("audit.log");
-            let settings = AuditLog { policy: PathBuf::new(), file, bytes_max: 10, backups_max: 2, days_max };
+            let settings = AuditLog { file, bytes_max: 10, backups_max: 2, days_max };
             Log::open(&settings).expect("a log");
             assert_eq!(earlier.each_ref().map(|path| path.exists()), left, "{days_max}");
         }
@@ -162,8 +156,7 @@ mod tests {
 
     #[test]
     fn a_dash_names_no_file() {
-        let settings =
-            AuditLog { policy: PathBuf::new(), file: "-".into(), bytes_max: 10, backups_max: 1, days_max: 0 };
+        let settings = AuditLog { file: "-".into(), bytes_max: 10, backups_max: 1, days_max: 0 };
         let log = Log::open(&settings).expect("a log");
         assert!(std::fs::remove_file("-").is_err(), "a file of that name was made");
         assert_eq!(log.settings.bytes_max, 0, "standard output can't be put aside");
@@ -173,8 +166,7 @@ mod tests {
     fn a_log_without_a_size_is_never_put_aside() {
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("audit.log");
-        let settings =
-            AuditLog { policy: PathBuf::new(), file: file.clone(), bytes_max: 0, backups_max: 1, days_max: 0 };
+        let settings = AuditLog { file: file.clone(), bytes_max: 0, backups_max: 1, days_max: 0 };
         let mut log = Log::open(&settings).expect("a log");
         ["a", "b", "c"].into_iter().try_for_each(|line| log.write(line)).expect("written");
         log.file.flush().expect("written");

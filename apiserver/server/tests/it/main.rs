@@ -2,6 +2,7 @@
 
 mod access;
 mod aggregated;
+mod audit_webhook;
 mod binding;
 mod certificates;
 mod checklist;

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::Command;
 
-use apiserver_server::AuditLog;
+use apiserver_server::{AuditLog, Auditing};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -98,14 +98,9 @@ rules:
 ";
 
 /// By the file `policy` of a cluster's folder.
-pub(crate) fn audit_log(place: &dyn Fn(&str) -> PathBuf) -> Option<AuditLog> {
-    Some(AuditLog {
-        policy: place("policy"),
-        file: place("audit.log"),
-        bytes_max: 1 << 24,
-        backups_max: 1,
-        days_max: 0,
-    })
+pub(crate) fn audit_log(place: &dyn Fn(&str) -> PathBuf) -> Option<Auditing> {
+    let log = AuditLog { file: place("audit.log"), bytes_max: 1 << 24, backups_max: 1, days_max: 0 };
+    Some(Auditing { policy: place("policy"), log: Some(log), webhook: None })
 }
 
 pub(crate) fn audited(policy: &str) -> Cluster {
