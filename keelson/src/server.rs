@@ -77,6 +77,9 @@ pub(crate) struct ServerArgs {
     /// See --max-requests-inflight
     #[arg(long, default_value_t = 200)]
     max_mutating_requests_inflight: u32,
+    /// How long a request may take, unless it is a watch or a stream; it may ask for less
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = crate::store_args::duration)]
+    request_timeout: Duration,
     /// A watch that asks for no timeout ends after so many seconds, or up to twice as many
     #[arg(long, value_name = "SECONDS", default_value = "1800")]
     min_request_timeout: NonZeroU32,
@@ -130,6 +133,9 @@ pub(crate) struct ServerArgs {
     /// Its key
     #[arg(long, value_name = "FILE", requires = "proxy_client_cert_file")]
     proxy_client_key_file: Option<PathBuf>,
+    /// Dial those, and webhooks, at an endpoint of their Service instead of its cluster IP: for a host that has no proxy of Services
+    #[arg(long, value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", value_parser = switch, action = ArgAction::Set)]
+    enable_aggregator_routing: bool,
     /// Range of cluster IPs, or one of IPv4 and one of IPv6, separated by a comma; Services that don't ask get one of the first
     #[arg(long, alias = "service-network", default_value = "10.96.0.0/16", value_delimiter = ',')]
     service_cluster_ip_range: Vec<Cidr>,
@@ -244,11 +250,13 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         kubelet: args.kubelet(),
         node_address_types: args.kubelet_preferred_address_types.clone(),
         proxy_client: args.proxy_client_cert_file.clone().zip(args.proxy_client_key_file.clone()),
+        dials_endpoints: args.enable_aggregator_routing,
         store,
         scheduler: None,
         service_networks: args.service_cluster_ip_range.clone(),
         node_ports: args.service_node_port_range,
         event_ttl: u32::try_from(args.event_ttl.as_secs()).context("--event-ttl")?.into(),
+        request_timeout: args.request_timeout,
         watch_seconds_min: args.min_request_timeout,
         compact_every: args.etcd_compaction_interval,
         upkeep_every: Duration::from_secs(10),

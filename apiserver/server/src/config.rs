@@ -55,6 +55,9 @@ pub struct Config {
     pub node_address_types: Vec<String>,
     /// Client certificate and key shown to other servers behind this one, PEM.
     pub proxy_client: Option<(PathBuf, PathBuf)>,
+    /// Whether those, and webhooks, are dialled at an endpoint of their Service and not at its cluster IP, which only a host with
+    /// a proxy of Services reaches.
+    pub dials_endpoints: bool,
     /// The etcd v3 store.
     pub store: StoreConfig,
     /// Where questions for the scheduler go, if it and the controllers run in this process too.
@@ -65,6 +68,8 @@ pub struct Config {
     pub node_ports: (u16, u16),
     /// Seconds an Event is kept.
     pub event_ttl: i64,
+    /// How long a request may take, unless it is one that goes on. Kubernetes takes a minute.
+    pub request_timeout: Duration,
     /// Seconds that a watch without a timeout of its own lasts, to twice as many.
     pub watch_seconds_min: NonZeroU32,
     /// How often the store's history is compacted, each time up to the time before; zero: never.
@@ -372,6 +377,9 @@ impl Config {
         self.authentication.account_tokens.as_ref().map_or(Ok(()), AccountTokens::validate)?;
         if self.requests_max < 1 {
             return refuse("requests at once", "at least one is needed");
+        }
+        if self.request_timeout.is_zero() {
+            return refuse("timeout of requests", "must be more than nothing");
         }
         if self.upkeep_every.is_zero() {
             return refuse("time between rounds of upkeep", "must be more than nothing");

@@ -34,7 +34,7 @@ use crate::audit::Peer;
 use crate::certificates::{Proven, Shown, Unproven};
 use crate::front_proxy::Vouches;
 use crate::held::OPEN_BYTES;
-use crate::http::{Body, BoxError, REQUEST_MAX, Upgraded, answer, head_bytes, reply_status};
+use crate::http::{Body, BoxError, Upgraded, answer, head_bytes, reply_status};
 use crate::seats;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -76,7 +76,7 @@ pub(crate) async fn serve(app: Arc<App>, listener: TcpListener, ended: &Cancella
     drop(listener);
     tracker.close();
     app.awaited.close();
-    let _ = tokio::time::timeout(REQUEST_MAX, ended.run_until_cancelled(app.awaited.wait())).await;
+    let _ = tokio::time::timeout(app.config.request_timeout, ended.run_until_cancelled(app.awaited.wait())).await;
     let _ = tokio::time::timeout(DRAIN_MAX, tracker.wait()).await;
 }
 

@@ -42,8 +42,6 @@ pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Answers at least this large are compressed for clients that take it, as in Kubernetes.
 pub(crate) const GZIP_BYTES_MIN: usize = 128 * 1024;
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
-/// How long a request may take, unless it is one that goes on, as in Kubernetes.
-pub(crate) const REQUEST_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Any answer's body.
@@ -244,9 +242,10 @@ where
     // What waits for its body, or takes no seat, is bounded by this alone.
     let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts.uri, &parts.headers));
     let is_stream = is_stream(wanted.subresource);
-    let (patience, refused) = match patience(&wanted, &query) {
+    let timeout = app.config.request_timeout;
+    let (patience, refused) = match patience(&wanted, &query, timeout) {
         Ok(patience) => (patience, refused),
-        Err(status) => (Some(REQUEST_MAX), Some(status)),
+        Err(status) => (Some(timeout), Some(status)),
     };
     let deadline = patience.map(|patience| received + patience);
     let _awaited = deadline.is_some().then_some(awaited);
@@ -282,7 +281,7 @@ where
             }
             match judged {
                 Ok(_) => {
-                    let deadline = deadline.unwrap_or_else(|| Instant::now() + REQUEST_MAX);
+                    let deadline = deadline.unwrap_or_else(|| Instant::now() + timeout);
                     guarded(Some(deadline), pin!(enter(&app, turn, &account, &wanted, &query, body))).await
                 }
                 Err(status) => Err(status),
@@ -380,15 +379,15 @@ pub(crate) fn is_stream(subresource: &str) -> bool {
 }
 
 /// How long a request may take; `None` if it may go on for as long as its client likes.
-fn patience(wanted: &Attributes<'_>, query: &Query) -> Result<Option<Duration>, Status> {
+fn patience(wanted: &Attributes<'_>, query: &Query, most: Duration) -> Result<Option<Duration>, Status> {
     if wanted.verb == "watch" || is_stream(wanted.subresource) {
         return Ok(None);
     }
-    let Some(text) = query.filled("timeout") else { return Ok(Some(REQUEST_MAX)) };
+    let Some(text) = query.filled("timeout") else { return Ok(Some(most)) };
     let nanos = api::time::duration_nanos(text).ok_or_else(|| {
         Status::bad_request(format!("invalid timeout specified in the request URL - time: invalid duration {text:?}"))
     })?;
-    Ok(Some(if nanos > 0 { Duration::from_nanos(nanos.unsigned_abs()).min(REQUEST_MAX) } else { REQUEST_MAX }))
+    Ok(Some(if nanos > 0 { Duration::from_nanos(nanos.unsigned_abs()).min(most) } else { most }))
 }
 
 /// The 504 of a request whose time is over.
@@ -432,9 +431,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_has_a_minute_unless_it_asks_for_less() {
+    fn a_request_has_the_servers_time_unless_it_asks_for_less() {
         let seconds = |query: &str| {
-            let given = patience(&Attributes::of_path("get", "/version"), &Query::parse(query));
+            let given =
+                patience(&Attributes::of_path("get", "/version"), &Query::parse(query), Duration::from_secs(60));
             given.ok().flatten().map(|time| time.as_secs())
         };
         assert_eq!(["", "timeout=0s", "timeout=5m", "timeout=5s"].map(seconds), [60, 60, 60, 5].map(Some));
@@ -447,7 +447,7 @@ mod tests {
         let soon = Instant::now() + Duration::from_millis(20);
         assert_eq!(code(guarded(None, panics).await), Err(500));
         let hangs = async {
-            tokio::time::sleep(REQUEST_MAX).await;
+            tokio::time::sleep(Duration::from_secs(60)).await;
             Ok(())
         };
         assert_eq!(code(guarded(Some(soon), hangs).await), Err(504));

@@ -12,6 +12,7 @@ use api::status::Status;
 use apiserver_core::links::Shown;
 use apiserver_core::meta;
 use apiserver_core::options::{ListOptions, Query};
+use futures::future::BoxFuture;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -190,35 +191,55 @@ pub(crate) async fn with_slices(app: &App, namespace: &str, name: &str) -> Resul
 /// reaches networks that he doesn't.
 async fn service(app: &App, namespace: &str, named: &Named<'_>) -> Result<Destination, Status> {
     let (service, slices) = with_slices(app, namespace, named.name).await?;
-    let ports = meta::items(&service, "/spec/ports");
-    // A number is the service's own; endpoints know its name.
-    let port = match named.port.parse::<u64>() {
-        Err(_) => named.port,
-        Ok(number) => {
-            let port = ports.iter().find(|port| port["port"].as_u64() == Some(number));
-            let none = || format!("no service port {number} found for service {:?}", named.name);
-            meta::text(port.ok_or_else(|| Status::service_unavailable(none()))?, "/name")
-        }
-    };
-    let mut ready: Vec<_> = slices.iter().flat_map(|slice| ready(slice, port)).collect();
-    ready.shuffle(&mut rand::rng());
-    for (address, port, pod) in ready.into_iter().take(ENDPOINTS_TRIED_MAX) {
+    let port = named.port.parse().map_or(Ok(named.port), |number| port_name(&service, number))?;
+    let of_pods = ready(&slices, port).into_iter().filter(|(.., whose)| whose["kind"] == "Pod");
+    for (address, port, pod) in of_pods.take(ENDPOINTS_TRIED_MAX) {
         let pod = look_up(&app.storage, "pods", meta::text(pod, "/namespace"), meta::text(pod, "/name")).await;
         let pod = pod.map_err(storage_status)?.unwrap_or_default();
         if meta::items(&pod, "/status/podIPs").iter().any(|own| own["ip"] == address) {
             return at(address, port, named.is_https);
         }
     }
-    Err(Status::service_unavailable(format!("no endpoints available for service {:?}", named.name)))
+    Err(no_endpoints(named.name))
 }
 
-/// Addresses of a slice that take requests at the port of that name, each with the pod whose it is said to be.
-fn ready<'a>(slice: &'a Value, port: &str) -> impl Iterator<Item = (&'a str, u16, &'a Value)> {
-    let number = meta::items(slice, "/ports").iter().find(|one| meta::text(one, "/name") == port);
-    let number = number.and_then(|one| u16::try_from(one["port"].as_u64()?).ok());
-    let endpoints = meta::items(slice, "/endpoints").iter().filter(|one| one["conditions"]["ready"] != false);
-    let of_pods = endpoints.filter(|one| one["targetRef"]["kind"] == "Pod");
-    of_pods.filter_map(move |one| Some((one["addresses"].get(0)?.as_str()?, number?, &one["targetRef"])))
+/// `ADDRESS:PORT` of any that takes requests at a port of a service which an administrator has named.
+/// Boxed: within a write's futures, those of a list lie too deep for the compiler.
+pub(crate) fn endpoint<'a>(
+    app: &'a App,
+    namespace: &'a str,
+    name: &'a str,
+    port: u64,
+) -> BoxFuture<'a, Result<String, Status>> {
+    Box::pin(async move {
+        let (service, slices) = with_slices(app, namespace, name).await?;
+        let any = ready(&slices, port_name(&service, port)?).pop();
+        any.map(|(address, port, _)| host_port(address, port)).ok_or_else(|| no_endpoints(name))
+    })
+}
+
+fn no_endpoints(service: &str) -> Status {
+    Status::service_unavailable(format!("no endpoints available for service {service:?}"))
+}
+
+/// A port's number is the service's own; endpoints know its name.
+fn port_name(service: &Value, number: u64) -> Result<&str, Status> {
+    let port = meta::items(service, "/spec/ports").iter().find(|port| port["port"] == number);
+    let none = || format!("no service port {number} found for service {:?}", meta::name(service));
+    port.map(|port| meta::text(port, "/name")).ok_or_else(|| Status::service_unavailable(none()))
+}
+
+/// The addresses that take requests at the port of that name, shuffled, each with whose it is said to be.
+fn ready<'a>(slices: &'a [Value], port: &str) -> Vec<(&'a str, u16, &'a Value)> {
+    let of_slice = |slice: &'a Value| {
+        let number = meta::items(slice, "/ports").iter().find(|one| meta::text(one, "/name") == port);
+        let number = number.and_then(|one| u16::try_from(one["port"].as_u64()?).ok());
+        let endpoints = meta::items(slice, "/endpoints").iter().filter(|one| one["conditions"]["ready"] != false);
+        endpoints.filter_map(move |one| Some((one["addresses"].get(0)?.as_str()?, number?, &one["targetRef"])))
+    };
+    let mut all: Vec<_> = slices.iter().flat_map(of_slice).collect();
+    all.shuffle(&mut rand::rng());
+    all
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use crate::app::App;
 use crate::http::full;
 use crate::large;
 use crate::outgoing::{self, Destination, REQUESTS_MAX, Sender};
-use crate::read;
+use crate::{proxy, read};
 
 /// Largest answer, beside what it repeats of the review: an object and a patch of it.
 const ANSWER_BYTES_MAX: usize = 2 * crate::http::BODY_BYTES_MAX;
@@ -209,6 +209,9 @@ pub(crate) async fn of_service(
     let address = match meta::text(&found, "/spec/clusterIP") {
         _ if found["spec"]["type"] == "ExternalName" => {
             format!("{}:{port}", meta::text(&found, "/spec/externalName"))
+        }
+        _ if app.config.dials_endpoints => {
+            proxy::endpoint(app, namespace, name, port).await.map_err(|error| error.to_string())?
         }
         "" | "None" => return Err(format!("service {namespace}/{name} has no cluster IP")),
         ip if ip.contains(':') => format!("[{ip}]:{port}"),

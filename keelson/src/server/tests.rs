@@ -97,6 +97,6 @@ fn what_would_guard_less_than_is_asked_for_is_refused() {
 fn limits_that_clients_notice_are_those_of_kubernetes() {
     let args = told("keelson", "");
     assert_eq!((args.max_requests_inflight, args.max_mutating_requests_inflight), (400, 200));
-    assert_eq!(args.min_request_timeout.get(), 30 * 60);
+    assert_eq!((args.request_timeout.as_secs(), args.min_request_timeout.get()), (60, 30 * 60));
     assert_eq!(args.etcd_compaction_interval, Duration::from_secs(300));
 }

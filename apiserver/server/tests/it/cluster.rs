@@ -184,11 +184,13 @@ impl Cluster {
             kubelet: None,
             node_address_types: ["InternalIP", "Hostname", "InternalDNS", "ExternalIP"].map(str::to_owned).into(),
             proxy_client: None,
+            dials_endpoints: false,
             store: StoreConfig::Remote { endpoints: vec![endpoint], tls: None },
             scheduler: None,
             service_networks: vec!["10.96.0.0/16".parse().expect("a range")],
             node_ports: (30000, 32767),
             event_ttl: 3600,
+            request_timeout: Duration::from_secs(60),
             watch_seconds_min: 1800.try_into().expect("not zero"),
             compact_every: Duration::from_secs(300),
             // Never, within a test: some count what is asked of the store.

@@ -1,13 +1,19 @@
 //! What kube-apiserver is often told otherwise than Keelson's own clusters are, and a store that it has left.
 
+use std::time::Duration;
+
 use apiserver_server::{Authorization, Authorizer, Providers, StartError, start};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use etcd_client::{DeleteOptions, GetOptions};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Caller;
 use crate::cluster::Cluster;
-use crate::wire::post;
+use crate::judges::{GROUP, until};
+use crate::outside;
+use crate::wire::{MAPS, post};
 
 #[test]
 fn by_roles_alone_a_node_may_do_nothing_of_its_own() {
@@ -54,6 +60,54 @@ fn a_cluster_may_have_no_privileged_containers() {
         post(&cluster, "/api/v1/namespaces/default/pods", &pod).0
     };
     assert_eq!([true, false].map(code), [422, 201]);
+}
+
+/// Makes `clientConfig` that of a webhook for new ConfigMaps in `default`.
+fn guard_maps(cluster: &Cluster, mut config: Value) {
+    config["caBundle"] = STANDARD.encode(std::fs::read(cluster.dir.path().join("ca.crt")).expect("the CA")).into();
+    let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]});
+    let hook = json!({"name": "guard.sea.example", "clientConfig": config, "rules": [rule], "timeoutSeconds": 30,
+        "sideEffects": "None", "admissionReviewVersions": ["v1"]});
+    let all = json!({"metadata": {"name": "guard"}, "webhooks": [hook]});
+    assert_eq!(post(cluster, &format!("{GROUP}/validatingwebhookconfigurations"), &all).0, 201);
+}
+
+fn refusal(cluster: &Cluster) -> String {
+    post(cluster, MAPS, &json!({"metadata": {"generateName": "m"}})).1["message"].to_string()
+}
+
+#[test]
+fn a_request_may_be_given_less_than_a_minute() {
+    let cluster = Cluster::told(&[], |config, _| config.request_timeout = Duration::from_secs(8));
+    guard_maps(
+        &cluster,
+        json!({"url": format!("https://{}/", outside::serve(cluster.dir.path(), |_, _| Value::Null))}),
+    );
+    until("it waits as long as the webhook may", || refusal(&cluster).contains("within the allotted timeout"));
+}
+
+#[test]
+fn a_webhook_may_be_dialled_at_an_endpoint_of_its_service() {
+    let cluster = Cluster::told(&[], |config, _| config.dials_endpoints = true);
+    let address = outside::serve(cluster.dir.path(), |_, review| {
+        let response = json!({"uid": review["request"]["uid"], "allowed": false, "status": {"message": "reached"}});
+        json!({"kind": review["kind"], "apiVersion": review["apiVersion"], "response": response})
+    });
+    let service = json!({"metadata": {"name": "hook"}, "spec": {"ports": [{"name": "a", "port": 80}, {"name": "b", "port": 443}]}});
+    assert_eq!(post(&cluster, "/api/v1/namespaces/default/services", &service).0, 201);
+    guard_maps(&cluster, json!({"service": {"namespace": "default", "name": "hook"}}));
+    until("its cluster IP is dialled", || refusal(&cluster).contains("no endpoints available"));
+
+    // Past the API, which takes no address on loopback.
+    let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+        "metadata": {"name": "hook", "namespace": "default", "labels": {"kubernetes.io/service-name": "hook"}},
+        "endpoints": [{"addresses": ["127.0.0.1"]}, {"addresses": ["127.0.0.2"], "conditions": {"ready": false}}],
+        "ports": [{"name": "a", "port": 1}, {"name": "b", "port": address.port()}]});
+    let stored = apiserver_core::stored::encode(&slice, "discovery.k8s.io/v1", "EndpointSlice", None);
+    let mut store = cluster.runtime.block_on(etcd_client::Client::connect([&cluster.store], None)).expect("etcd");
+    let key = "/registry/discovery.k8s.io/endpointslices/default/hook";
+    cluster.runtime.block_on(store.put(key, stored, None)).expect("put");
+    until("its endpoint isn't dialled", || refusal(&cluster).contains("reached"));
 }
 
 /// Its nodes would find no pods here, and end all that they run.
