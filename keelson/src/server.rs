@@ -8,6 +8,7 @@ mod admission;
 mod audit;
 mod authentication;
 mod authorization;
+mod gates;
 mod serving;
 pub(crate) mod stand_in;
 
@@ -66,6 +67,9 @@ pub(crate) struct ServerArgs {
     /// served, and none under the name kube-apiserver
     #[arg(long, value_name = "KEY=BOOL,…")]
     runtime_config: Vec<String>,
+    /// Taken where they say what holds anyway, which is what Kubernetes 1.36 has by default
+    #[arg(long, value_name = "NAME=BOOL,…", value_delimiter = ',', value_parser = gates::check)]
+    feature_gates: Vec<String>,
     #[command(flatten)]
     admission: AdmissionArgs,
     /// Whether containers may be privileged at all
@@ -165,7 +169,7 @@ pub(crate) fn read_flags(command: clap::Command, arguments: Vec<String>) -> Resu
     let mut command = if stands_in { command.mut_subcommand("server", stand_in::with_its_defaults) } else { command };
     // klog's is the only flag with a short form.
     let long = |word: String| if word == "-v" || word.starts_with("-v=") { format!("-{word}") } else { word };
-    let (given, words) = stand_in::KUBE_APISERVER.sort_out(arguments.into_iter().map(long).collect())?;
+    let (given, mut words) = stand_in::KUBE_APISERVER.sort_out(arguments.into_iter().map(long).collect())?;
     let matches = command.try_get_matches_from_mut(given).unwrap_or_else(|error| error.exit());
     let both = command.find_subcommand("server").zip(matches.subcommand_matches("server"));
     let (server, own) = both.context("these aren't the server's arguments")?;
@@ -174,7 +178,13 @@ pub(crate) fn read_flags(command: clap::Command, arguments: Vec<String>) -> Resu
         Some((flag.get_long()?.to_owned(), values.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(",")))
     };
     let flags = server.get_arguments().filter_map(value).collect();
-    Ok((ServerArgs { stands_in, flags, ..ServerArgs::from_arg_matches(own)? }, words))
+    let args = ServerArgs { stands_in, flags, ..ServerArgs::from_arg_matches(own)? };
+    if !args.feature_gates.is_empty() {
+        words.push(
+            "--feature-gates changes nothing here: they say what holds anyway, or are meant for others".to_owned(),
+        );
+    }
+    Ok((args, words))
 }
 
 impl ServerArgs {

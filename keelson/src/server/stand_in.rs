@@ -126,7 +126,6 @@ const FIXED: &[(&str, &[&str], &str)] = &[
     ("encryption-provider-config-automatic-reload", &["false"], "that file is read at the start"),
     ("endpoint-reconciler-type", &["lease"], "servers say by leases that they live"),
     ("etcd-prefix", &["/registry"], "all keys begin with /registry"),
-    ("feature-gates", &["", "AllAlpha=false"], ONE_VERSION),
     ("goaway-chance", &["0"], "no client is sent away by chance"),
     ("kubelet-port", &["10250"], "a node says its port itself, or has 10250"),
     ("kubernetes-service-node-port", &["0"], "the Service kubernetes has a cluster IP alone"),
