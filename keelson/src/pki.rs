@@ -128,12 +128,14 @@ pub(crate) fn ensure(dir: &Path, names: &Names) -> Result<Pki> {
 
 /// The certificate of an apiserver that is given none: the one in the folder, or else a new one, by an authority of its own.
 pub(crate) fn lone_apiserver(dir: &Path, addresses: &[IpAddr]) -> Result<Pair> {
+    const AUTHORITY: &str = "apiserver-ca";
     let there = Pair::at(dir, APISERVER);
-    if there.cert.exists() || there.key.exists() {
+    // A key alone is what an earlier start has left before it was killed, or else somebody's who must say what he meant.
+    if there.cert.exists() || (there.key.exists() && !Pair::at(dir, AUTHORITY).key.exists()) {
         return Ok(there);
     }
     std::fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
-    Authority::ensure(dir, "apiserver-ca")?.issue_to_apiserver(dir, hosts(&API_NAMES, addresses)?)
+    Authority::ensure(dir, AUTHORITY)?.issue_to_apiserver(dir, hosts(&API_NAMES, addresses)?)
 }
 
 fn hosts(names: &[&str], addresses: &[IpAddr]) -> Result<Vec<SanType>> {
@@ -274,6 +276,19 @@ mod tests {
         assert!(ensure().expect_err("no key").to_string().contains("ca.key is missing"));
         std::fs::rename(&aside, &key).expect("put back");
         assert_eq!(ensure().expect("as before"), made);
+    }
+
+    #[test]
+    fn a_key_without_its_certificate_is_replaced_only_if_it_was_made_here() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let Pair { cert, key } = Pair::at(dir.path(), APISERVER);
+        let has_certificate = || lone_apiserver(dir.path(), &[]).expect("a pair").cert.exists();
+        write_private(&key, "somebody's").expect("written");
+        assert!(!has_certificate());
+        std::fs::remove_file(&key).expect("removed");
+        assert!(has_certificate());
+        std::fs::remove_file(&cert).expect("removed");
+        assert!(has_certificate());
     }
 
     #[test]
