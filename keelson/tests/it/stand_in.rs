@@ -117,7 +117,9 @@ fn the_command_lines_of_envtest_make_an_api_of_stable_versions() {
 }
 
 /// kubeadm takes no loopback address, and nothing may be served on another.
-fn settings_of_kubeadm(port: u16) -> String {
+fn settings_of_kubeadm(port: u16, flags: &str) -> String {
+    let flags = flags.split_whitespace().filter_map(|flag| flag.strip_prefix("--")?.split_once('='));
+    let flags: String = flags.map(|(name, value)| format!(", {{name: {name}, value: '{value}'}}")).collect();
     format!(
         "
 apiVersion: kubeadm.k8s.io/v1beta4
@@ -130,7 +132,7 @@ apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: v1.34.3
 controlPlaneEndpoint: '127.0.0.1:{port}'
-apiServer: {{extraArgs: [{{name: bind-address, value: 127.0.0.1}}]}}
+apiServer: {{extraArgs: [{{name: bind-address, value: 127.0.0.1}}{flags}]}}
 controllerManager: {{extraArgs: [{{name: master, value: 'https://127.0.0.1:{port}'}}, {{name: secure-port, value: '0'}}]}}"
     )
 }
@@ -146,21 +148,20 @@ fn of_manifest(cluster: &Cluster, name: &str) -> String {
     (0..3).fold(line, |line, n| line.replace(&format!(":{}", 2379 + n), &format!(":{}", cluster.port + 1 + n)))
 }
 
-#[test]
-fn kubeadm_makes_a_cluster_that_another_machine_finds() {
-    let cluster = prepared();
-    let (data, port) = (cluster.data(), cluster.port);
-    std::fs::write(data.join("kubeadm.yaml"), settings_of_kubeadm(port)).expect("written");
+/// Has kubeadm make a cluster whose API has these further flags, until the controllers have made its first pods.
+fn made_by_kubeadm(cluster: &Cluster, flags: &str) -> [Running; 3] {
+    let data = cluster.data();
+    std::fs::write(data.join("kubeadm.yaml"), settings_of_kubeadm(cluster.port, flags)).expect("written");
     let phases = |all: &[&str]| {
         for phase in all {
-            must(command(&cluster, &format!("kubeadm init phase {phase} --config=kubeadm.yaml --rootfs=.")));
+            must(command(cluster, &format!("kubeadm init phase {phase} --config=kubeadm.yaml --rootfs=.")));
         }
     };
     phases(&["certs all", "kubeconfig all", "control-plane all", "etcd local"]);
     std::fs::copy(data.join("etc/kubernetes/admin.conf"), data.join("kubeconfig")).expect("copied");
-    let [_store, _api] = ["etcd", "kube-apiserver"].map(|name| start(&cluster, &of_manifest(&cluster, name)));
+    let [store, api] = ["etcd", "kube-apiserver"].map(|name| start(cluster, &of_manifest(cluster, name)));
     cluster.until(&["get", "--raw=/readyz"], |shown| shown == "ok");
-    let _controllers = start(&cluster, &of_manifest(&cluster, "kube-controller-manager"));
+    let controllers = start(cluster, &of_manifest(cluster, "kube-controller-manager"));
     phases(&["upload-config kubeadm"]);
     // In the place of its kubelet.
     cluster.feed(
@@ -171,6 +172,13 @@ fn kubeadm_makes_a_cluster_that_another_machine_finds() {
     cluster.until(&["-n=kube-system", "get", "pods", "-l=k8s-app=kube-dns", "-o=name"], |pods| {
         pods.matches("pod/").count() == 2
     });
+    [controllers, api, store]
+}
+
+#[test]
+fn kubeadm_makes_a_cluster_that_another_machine_finds() {
+    let cluster = prepared();
+    let (data, port, _running) = (cluster.data(), cluster.port, made_by_kubeadm(&cluster, ""));
 
     // It asks without credentials, and believes what the controllers have signed by the token.
     std::fs::create_dir(data.join("second")).expect("a folder");
@@ -183,4 +191,46 @@ fn kubeadm_makes_a_cluster_that_another_machine_finds() {
     ));
     let authority = |root: &str| std::fs::read(data.join(root).join("etc/kubernetes/pki/ca.crt")).expect("a CA");
     assert_eq!(authority("second"), authority("."));
+}
+
+/// What the CIS benchmark, Talos and Kubespray's guide to hardening ask for beyond kubeadm's own flags.
+const HARDENING: &str = "--authorization-config=authorizers --admission-control-config-file=plugins --profiling=False
+    --enable-admission-plugins=EventRateLimit,AlwaysPullImages,NodeRestriction,PodNodeSelector,DenyServiceExternalIPs,\
+    OwnerReferencesPermissionEnforcement --encryption-provider-config=keys --audit-policy-file=policy --audit-log-path=audit.log
+    --tls-min-version=VersionTLS13 --tls-cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_256_GCM_SHA384
+    --request-timeout=120s --enable-aggregator-routing=True --feature-gates=RotateKubeletServerCertificate=true
+    --default-not-ready-toleration-seconds=30";
+
+#[test]
+fn kubeadm_makes_a_hardened_cluster() {
+    let cluster = prepared();
+    for (name, text) in [
+        (
+            "authorizers",
+            "{kind: AuthorizationConfiguration, authorizers: [{type: Node, name: node}, {type: RBAC, name: rbac}]}",
+        ),
+        ("plugins", "{kind: AdmissionConfiguration, plugins: [{name: EventRateLimit, path: rates}]}"),
+        ("rates", "{kind: Configuration, limits: [{type: Namespace, qps: 1, burst: 2}]}"),
+        ("policy", "{kind: Policy, rules: [{level: Metadata}]}"),
+        (
+            "keys",
+            "{kind: EncryptionConfiguration, resources: [{resources: [secrets], providers: [
+            {secretbox: {keys: [{name: a, secret: AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=}]}}, {identity: {}}]}]}",
+        ),
+    ] {
+        std::fs::write(cluster.data().join(name), text).expect("written");
+    }
+    let _running = made_by_kubeadm(&cluster, HARDENING);
+    let given =
+        "-o=jsonpath={.items[0].spec.containers[0].imagePullPolicy} {.items[0].spec.tolerations[*].tolerationSeconds}";
+    assert_eq!(cluster.ok(&["-n=kube-system", "get", "pods", "-l=k8s-app=kube-dns", given]), "Always 30 300");
+    let secret = format!("bootstrap-token-{}", &TOKEN[..6]);
+    assert_eq!(cluster.ok(&["-n=kube-system", "get", "secret", &secret, "-o=jsonpath={.data.token-id}"]), "YWJjZGVm");
+
+    // All in one go: no machine is so slow that it takes a second for each.
+    let event =
+        "---\n{apiVersion: v1, kind: Event, metadata: {generateName: e}, involvedObject: {namespace: default}}\n";
+    std::fs::write(cluster.data().join("events"), event.repeat(50)).expect("written");
+    let flood = cluster.kubectl(&["create", "-f", &cluster.data().join("events").to_string_lossy()]);
+    assert!(text(&flood).contains("limit reached on type Namespace for key default"), "{}", text(&flood));
 }
