@@ -274,7 +274,9 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if matches!(text, "0" | "0s") {
         return Ok(Duration::ZERO);
     }
-    go_duration(text).ok_or_else(|| format!("{text:?} is no duration such as 5s, 10m or 2h"))
+    // Go has none beyond 292 years, and far longer ones can't be added to a clock.
+    let duration = go_duration(text).filter(|duration| i64::try_from(duration.as_nanos()).is_ok());
+    duration.ok_or_else(|| format!("{text:?} is no duration such as 5s, 10m or 2h"))
 }
 
 fn tls_version(text: &str) -> Result<TlsVersion, String> {

@@ -100,3 +100,8 @@ fn limits_that_clients_notice_are_those_of_kubernetes() {
     assert_eq!((args.request_timeout.as_secs(), args.min_request_timeout.get()), (60, 30 * 60));
     assert_eq!(args.etcd_compaction_interval, Duration::from_secs(300));
 }
+
+#[test]
+fn no_time_is_longer_than_go_has_any() {
+    assert_eq!(["2562047h", "2562048h"].map(|time| crate::store_args::duration(time).is_ok()), [true, false]);
+}
