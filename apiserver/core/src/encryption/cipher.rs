@@ -91,6 +91,11 @@ impl Key {
         Some(value.into())
     }
 
+    /// What its values begin with, if nothing else tells them from another key's: one in 256 of those has a good padding by chance.
+    pub(super) fn only_mark(&self) -> Option<&str> {
+        (self.cipher == Cipher::Cbc).then_some(&self.prefix)
+    }
+
     fn gcm(&self) -> Option<LessSafeKey> {
         let algorithm = if self.secret.len() == 16 { &AES_128_GCM } else { &AES_256_GCM };
         UnboundKey::new(algorithm, &self.secret).ok().map(LessSafeKey::new)

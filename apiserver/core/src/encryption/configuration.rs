@@ -2,6 +2,7 @@
 //!
 //! Source: apiserver `pkg/apis/apiserver/validation/validation_encryption.go`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::resources;
@@ -68,9 +69,20 @@ pub(super) fn rules(configuration: &Value) -> Result<Vec<Rule>, String> {
             let made = provider(way, rules.iter().chain([&rule]));
             rule.providers.push(made.map_err(|why| format!("resources[{at}].providers[{number}]: {why}"))?);
         }
+        check_names(&rule).map_err(|why| format!("resources[{at}].providers: {why}"))?;
         rules.push(rule);
     }
     Ok(rules)
+}
+
+/// Refuses keys that would open each other's values as rubbish.
+fn check_names(rule: &Rule) -> Result<(), String> {
+    let keys = rule.providers.iter().flat_map(|one| if let Provider::Own(keys) = one { &keys[..] } else { &[] });
+    let mut seen = BTreeSet::new();
+    match keys.filter_map(cipher::Key::only_mark).find(|mark| !seen.insert(*mark)) {
+        Some(mark) => Err(format!("values of two keys of aescbc would begin with {mark}: give them different names")),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a pattern that can mean no stored object.
@@ -126,13 +138,9 @@ fn own(cipher: Cipher, keys: &[Key]) -> Result<Provider, String> {
         return Err("it needs a key".to_owned());
     }
     let mut read = Vec::new();
-    for (at, Key { name, secret }) in keys.iter().enumerate() {
+    for Key { name, secret } in keys {
         if name.is_empty() || name.contains(':') {
             return Err("a key needs a name, without colons".to_owned());
-        }
-        // One in 256 of the other's values would have a good padding by chance, and open as rubbish.
-        if cipher == Cipher::Cbc && keys.iter().take(at).any(|earlier| earlier.name == *name) {
-            return Err(format!("two keys are called {name:?}, and aescbc can't tell which has sealed a value"));
         }
         let secret =
             STANDARD.decode(secret).map_err(|error| format!("the secret of key {name:?} is not base64: {error}"))?;
@@ -185,7 +193,8 @@ mod tests {
                 "resources[0].providers[0]: invalid value: map, expected map with a single key",
             ),
             (json!([{"secretbox": short}]), "has 3 bytes: 32 are needed"),
-            (json!([{"aescbc": {"keys": [good, good]}}]), r#"two keys are called "a""#),
+            (json!([{"aescbc": {"keys": [good, good]}}]), "two keys of aescbc"),
+            (json!([{"aescbc": {"keys": [good]}}, {"aescbc": {"keys": [good]}}]), "two keys of aescbc"),
             (json!([{"aesctr": short}]), "unknown variant `aesctr`"),
             (json!([{"kms": {"name": "k", "endpoint": "unix:///a"}}]), "only apiVersion v2"),
             (json!([kms("unix:///a", "0s")]), "positive"),
