@@ -229,8 +229,16 @@ where
     let user = authn::authenticate(&app, user, &parts, &wanted, place.as_ref()).await?;
     remarks.lock().warn(user.warning.map(str::to_owned));
     let own = app.audit.is_some().then(|| user.clone());
+    let timeout = app.config.request_timeout;
+    let (patience, unclear) = match patience(&wanted, &query, timeout) {
+        Ok(patience) => (patience, None),
+        Err(status) => (Some(timeout), Some(status)),
+    };
+    // One that goes on has no deadline, but for being let in.
+    let (deadline, let_in_by) = (patience.map(|patience| received + patience), received + patience.unwrap_or(timeout));
     // Whoever may not act as another is refused below, so that this is noted as well.
-    let (user, mode, refused) = match access::impersonated(&app, &user, &wanted, &parts.headers).await {
+    let acting = guarded(Some(let_in_by), pin!(access::impersonated(&app, &user, &wanted, &parts.headers))).await;
+    let (user, mode, refused) = match acting {
         Ok(Some((acted, mode))) => (acted, Some(mode), None),
         own => (user, None, own.err()),
     };
@@ -242,12 +250,6 @@ where
     // What waits for its body, or takes no seat, is bounded by this alone.
     let _pending = account.hold(held::OPEN_BYTES + head_bytes(&parts.uri, &parts.headers));
     let is_stream = is_stream(wanted.subresource);
-    let timeout = app.config.request_timeout;
-    let (patience, refused) = match patience(&wanted, &query, timeout) {
-        Ok(patience) => (patience, refused),
-        Err(status) => (Some(timeout), Some(status)),
-    };
-    let deadline = patience.map(|patience| received + patience);
     let _awaited = deadline.is_some().then_some(awaited);
     // Another server sees to that itself.
     let is_own_object = || path.starts_with("/api") && router::elsewhere(&app, &path, place.as_ref()).is_none();
@@ -270,20 +272,17 @@ where
     } else {
         Some(body)
     };
-    let entered = match refused {
+    let entered = match unclear.or(refused) {
         Some(status) => Err(status),
         None => {
             // Whoever is at a stream's other end may never begin his answer, and would keep the seat.
             let turn = if is_stream { None } else { app.seats.sort(&user, &wanted, sorted) };
-            let judged = access::authorize(&app, &user, &wanted).await;
+            let judged = guarded(Some(let_in_by), pin!(access::authorize(&app, &user, &wanted))).await;
             if note.is_some() {
                 remarks.lock().annotations.extend(access::annotations(&judged));
             }
             match judged {
-                Ok(_) => {
-                    let deadline = deadline.unwrap_or_else(|| Instant::now() + timeout);
-                    guarded(Some(deadline), pin!(enter(&app, turn, &account, &wanted, &query, body))).await
-                }
+                Ok(_) => guarded(Some(let_in_by), pin!(enter(&app, turn, &account, &wanted, &query, body))).await,
                 Err(status) => Err(status),
             }
         }

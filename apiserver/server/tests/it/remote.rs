@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use apiserver_server::{Authorization, Authorizer, AuthorizingWebhook, Webhook};
 use http::request::Parts;
@@ -118,6 +119,19 @@ fn who_is_asked_outside_about_a_right_and_gives_no_answer_has_not_forbidden_it()
     let code = |name| Caller::with_token(&cluster, "s3cret").get(&format!("{MAPS}/{name}")).0;
     assert_eq!(["busy", "of-v1", "no"].map(code), [404, 404, 403]);
     assert_eq!(["away", "list", "pod", "both"].map(code), [500; 4]);
+}
+
+/// He has 30 s of his own, for each question: to act as another takes one for each group.
+#[test]
+fn who_is_asked_outside_has_no_more_time_than_the_request() {
+    let cluster = Cluster::told(&[], |config, place| {
+        let silent = outside::serve(&place(""), |_, _| Value::Null);
+        config.authorization = asked_last(kubeconfig(&place(""), &format!("https://{silent}/")));
+        config.request_timeout = Duration::from_secs(1);
+    });
+    let alice = Caller::with_token(&cluster, "s3cret");
+    assert_eq!([MAPS, &format!("{MAPS}?watch=true")].map(|path| alice.get(path).0), [504; 2]);
+    assert_eq!(alice.send(&["-H", "Impersonate-User: bob"], "/api").0, 504);
 }
 
 #[test]
