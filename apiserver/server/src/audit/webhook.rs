@@ -92,25 +92,28 @@ async fn gather(
     Some(batch)
 }
 
-/// One that is too large for him goes in halves: else who pads his own request would take others' events out of the log with it.
+/// One that he refuses for what is in it goes in halves: else who pads his own request, or has it say what he can't read, would take
+/// others' events out of the log with it.
 async fn deliver(endpoint: &Endpoint, batch: &[Waiting]) {
-    let mut parts = vec![batch];
+    let (mut parts, mut events, mut last_why) = (vec![batch], 0, None);
     while let Some(part) = parts.pop() {
         match send(endpoint, part).await {
             Ok(()) => {}
-            Err(Failure { code: Some(413), .. }) if part.len() > 1 => {
+            Err(Failure { code, .. }) if is_of_content(code) && part.len() > 1 => {
                 let (earlier, later) = part.split_at(part.len() / 2);
                 parts.extend([later, earlier]);
             }
-            Err(Failure { why, .. }) => {
-                tracing::error!(
-                    why,
-                    events = part.len(),
-                    "the audit webhook hasn't taken events: they are lost to him"
-                );
-            }
+            Err(Failure { why, .. }) => (events, last_why) = (events + part.len(), Some(why)),
         }
     }
+    if let Some(why) = last_why {
+        tracing::error!(why, events, "the audit webhook hasn't taken events: they are lost to him");
+    }
+}
+
+/// Whether a refusal may be for one event of a batch.
+fn is_of_content(code: Option<u16>) -> bool {
+    matches!(code, Some(400 | 413 | 422))
 }
 
 async fn send(endpoint: &Endpoint, batch: &[Waiting]) -> Result<(), Failure> {
@@ -124,7 +127,7 @@ async fn send(endpoint: &Endpoint, batch: &[Waiting]) -> Result<(), Failure> {
             return Ok(());
         };
         // What he has against the batch itself he would have again.
-        let Some(pause) = pauses.next().filter(|_| !matches!(code, Some(400 | 413 | 415 | 422))) else {
+        let Some(pause) = pauses.next().filter(|_| !is_of_content(code) && code != Some(415)) else {
             return Err(Failure { why, code });
         };
         tracing::warn!(why, "the audit webhook takes no events just now");

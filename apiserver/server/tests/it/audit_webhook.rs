@@ -50,7 +50,7 @@ fn a_batch_is_sent_again_unless_it_is_at_fault_and_the_last_at_the_end() {
     let answer = |batches: &[String]| match batches.len() {
         1 => json!({"@code": 503}),
         2 => json!({"@code": 307}),
-        4 => json!({"@code": 400}),
+        4 => json!({"@code": 415}),
         // As Falco answers.
         _ => json!({"@text": "<html><body>Ok</body></html>"}),
     };
@@ -62,13 +62,15 @@ fn a_batch_is_sent_again_unless_it_is_at_fault_and_the_last_at_the_end() {
 }
 
 #[test]
-fn an_event_that_is_too_large_takes_no_other_with_it() {
-    let answer =
-        |batches: &[String]| json!({"@code": if batches[batches.len() - 1].contains("large") { 413 } else { 200 }});
+fn an_event_that_is_too_large_or_unreadable_takes_no_other_with_it() {
+    let answer = |batches: &[String]| {
+        let code = batches[batches.len() - 1].split(',').find_map(|name| name.parse().ok());
+        json!({"@code": code.unwrap_or(200)})
+    };
     let (cluster, batches) = heard_by(false, Duration::from_secs(3600), answer);
-    read(&cluster, &["large", "b", "c", "d"]);
-    until("he isn't sent all", || batches.lock().len() == 4);
-    assert_eq!(*batches.lock(), ["large,b", "large", "b", "c,d"]);
+    read(&cluster, &["413", "b", "c", "400", "e", "f"]);
+    until("he isn't sent all", || batches.lock().len() == 7);
+    assert_eq!(*batches.lock(), ["413,b", "413", "b", "c,400", "c", "400", "e,f"]);
 }
 
 #[test]
