@@ -111,6 +111,9 @@ pub(crate) struct ServerArgs {
     /// What lies encrypted in the store, and by which keys: an `EncryptionConfiguration`
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
+    /// Let a change of that file count without a restart; replace it by renaming another
+    #[arg(long, value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", value_parser = switch, action = ArgAction::Set)]
+    encryption_provider_config_automatic_reload: bool,
     #[command(flatten)]
     audit: AuditArgs,
     /// Client certificate shown to node agents
@@ -277,6 +280,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         cache_bytes_max: usize::from(args.list_cache_mib) << 20,
         definitions_bytes_max: usize::from(args.max_mib_for_definitions) << 20,
         encryption: args.encryption_provider_config.clone(),
+        follows_encryption: args.encryption_provider_config_automatic_reload,
         flags: args.flags.clone(),
         audit: args.audit.settings(),
     })

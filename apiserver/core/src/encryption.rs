@@ -84,6 +84,16 @@ impl Encryption {
         configuration::rules(configuration).map(Self)
     }
 
+    /// Prepares it to take another's place: a seed that a service reads for one of them is known to both. So a reader who has
+    /// asked for one just before the change can open his value just after it.
+    pub fn succeed(&mut self, earlier: &Self) {
+        for provider in self.0.iter_mut().flat_map(|rule| &mut rule.providers) {
+            if let Provider::Kms(envelopes) = provider {
+                envelopes.share_seeds(earlier.services());
+            }
+        }
+    }
+
     fn providers(&self, key: &str) -> &[Provider] {
         let Some(resource) = resource_of(key) else { return &[] };
         let means = |rule: &&Rule| rule.resources.iter().any(|pattern| is_meant(pattern, resource));
@@ -212,6 +222,23 @@ mod tests {
             assert!(sealed.starts_with(format!("k8s:enc:{cipher}:v1:a:").as_bytes()));
             assert_eq!(all.open(SECRET, sealed), Ok(Opened { bytes: value.clone(), is_stale }));
         }
+    }
+
+    #[test]
+    fn a_seed_that_is_read_while_the_configuration_changes_is_not_lost() {
+        let at = |endpoint: &str| {
+            let providers = json!([{"kms": {"apiVersion": "v2", "name": "k", "endpoint": endpoint}}]);
+            let resources = json!([{"resources": ["secrets"], "providers": providers}]);
+            Encryption::parse(&json!({"kind": "EncryptionConfiguration", "resources": resources})).expect("a service")
+        };
+        let [writer, old, mut new, mut moved] = ["a", "a", "a", "b"].map(at);
+        let seed = Sealed { encrypted: b"seed".to_vec(), ..Sealed::default() };
+        writer.take("k", [1; 32], &seed, true);
+        let sealed = writer.seal(SECRET, &Bytes::from_static(b"{}"), [7; 44]);
+        new.succeed(&old);
+        moved.succeed(&old);
+        old.take("k", [1; 32], &seed, false);
+        assert_eq!([new, moved].map(|it| it.open(SECRET, sealed.clone()).is_ok()), [true, false]);
     }
 
     #[test]

@@ -112,6 +112,9 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
     let address = listener.local_addr().map_err(|source| StartError::Listen { address: config.listen, source })?;
     let vault = Vault::read(config.encryption.as_deref()).await?;
     tokio::spawn(vault.clone().keep(ended.clone()));
+    if let Some(file) = config.encryption.clone().filter(|_| config.follows_encryption) {
+        tokio::spawn(vault.clone().follow(file, ended.clone()));
+    }
     let audit = OptionFuture::from(config.audit.as_ref().map(Audit::open)).await.transpose()?;
     let storage = Storage::connect(&config.store, vault).await.map_err(|e| StartError::Store(e.to_string()))?;
     let revision = first_revision(&storage).await?;

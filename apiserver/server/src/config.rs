@@ -18,7 +18,7 @@ use serde_json::Value;
 use tower::util::BoxCloneSyncService;
 pub use transport::tls::Terms as TlsTerms;
 
-/// Settings of an apiserver. Read once; only files of certificates, of providers and of authorizers are looked at again.
+/// Settings of an apiserver. Read once; only files of certificates, of providers, of authorizers and of keys are looked at again.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Address and port to serve HTTPS on.
@@ -90,6 +90,8 @@ pub struct Config {
     pub definitions_bytes_max: usize,
     /// An `EncryptionConfiguration`, which says what lies encrypted in the store. `None`: nothing.
     pub encryption: Option<PathBuf>,
+    /// Whether a change of that file counts while the server runs.
+    pub follows_encryption: bool,
     /// The flags that all this was made of, for `/flagz`. Monitoring may read them.
     pub flags: BTreeMap<String, String>,
     /// Which requests are noted, and where; `None`: none.

@@ -1,7 +1,7 @@
 //! What lies in the store, and what of it only this server can read (`apiserver_core::encryption`).
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,18 +9,23 @@ use std::time::Duration;
 use apiserver_core::encryption::{Encryption, Sealed, is_sealed};
 use apiserver_core::packing;
 use bytes::Bytes;
+use parking_lot::RwLock;
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{ConfigError, read_yaml};
 use crate::kms::Kms;
+use crate::reload;
 use crate::storage::{StorageError, Stored};
 
 /// Services are asked this often whether they have another key.
 const KEYS_EVERY: Duration = Duration::from_secs(60);
-const SETTING: &str = "encryption configuration";
+const SETTING: &str = "encryption";
 
-#[derive(Debug)]
+/// What one reading of the file has given.
 struct Keys {
+    /// The file itself, secrets and all.
+    said: Value,
     encryption: Encryption,
     /// Key management services, by name.
     services: HashMap<String, Kms>,
@@ -29,35 +34,40 @@ struct Keys {
 }
 
 /// Seals and opens values, if a configuration asks for it. Clones share the keys.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Vault(Option<Arc<Keys>>);
+#[derive(Clone, Default)]
+pub(crate) struct Vault(Option<Arc<RwLock<Arc<Keys>>>>);
 
 impl Vault {
-    /// Reads an `EncryptionConfiguration`, and has its services seal a first seed; without a file, everything lies open.
+    /// Reads an `EncryptionConfiguration`; without a file, everything lies open.
     pub(crate) async fn read(file: Option<&Path>) -> Result<Self, ConfigError> {
         let Some(file) = file else { return Ok(Self::default()) };
-        let refuse = |why: String| ConfigError::of_file(SETTING, file, why);
-        let encryption = Encryption::parse(&read_yaml(SETTING, file)?).map_err(refuse)?;
-        let mut services = HashMap::new();
-        for (name, endpoint, timeout) in encryption.endpoints() {
-            let service = Kms::new(endpoint, timeout).map_err(|why| refuse(format!("kms {name:?}: {why}")))?;
-            services.insert(name.to_owned(), service);
-        }
-        let keys = Keys { encryption, services, is_failing: AtomicBool::new(false) };
-        for (name, service) in &keys.services {
-            keys.renew(name, service).await.map_err(|why| refuse(format!("kms {name:?}: {why}")))?;
-        }
-        Ok(Self(Some(Arc::new(keys))))
+        let keys = Keys::of(file, read_yaml(SETTING, file)?, None).await?;
+        Ok(Self(Some(Arc::new(RwLock::new(Arc::new(keys))))))
+    }
+
+    fn keys(&self) -> Option<Arc<Keys>> {
+        self.0.as_ref().map(|keys| keys.read().clone())
+    }
+
+    /// Follows the file until shutdown. A change counts once all its services have answered.
+    pub(crate) async fn follow(self, file: PathBuf, shutdown: CancellationToken) {
+        let Some(keys) = &self.0 else { return };
+        let take = async |said| {
+            let earlier = keys.read().clone();
+            if said == earlier.said {
+                return Ok(false);
+            }
+            let next = Keys::of(&file, said, Some(&earlier)).await?;
+            *keys.write() = Arc::new(next);
+            Ok(true)
+        };
+        reload::follow(&shutdown, SETTING, &file, take).await;
     }
 
     /// Takes a new seed whenever a service has another key, until shutdown.
     pub(crate) async fn keep(self, shutdown: CancellationToken) {
-        let Some(keys) = self.0.filter(|keys| !keys.services.is_empty()) else { return };
-        loop {
-            tokio::select! {
-                () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(KEYS_EVERY) => {}
-            }
+        while shutdown.run_until_cancelled(tokio::time::sleep(KEYS_EVERY)).await.is_some() {
+            let Some(keys) = self.keys() else { return };
             for (name, service) in &keys.services {
                 match keys.renew(name, service).await {
                     Ok(()) => keys.is_failing.store(false, Ordering::Relaxed),
@@ -69,7 +79,7 @@ impl Vault {
 
     /// Seeds that services must read before these values can be opened: see [`Vault::learn`].
     pub(crate) fn unread<'a>(&self, values: impl Iterator<Item = &'a [u8]>) -> Vec<(String, Sealed)> {
-        let Some(keys) = self.0.as_ref().filter(|keys| !keys.services.is_empty()) else { return Vec::new() };
+        let Some(keys) = self.keys().filter(|keys| !keys.services.is_empty()) else { return Vec::new() };
         let mut unread: Vec<(String, Sealed)> = Vec::new();
         for (name, sealed) in values.filter_map(|value| keys.encryption.unread(value)) {
             if !unread.iter().any(|(_, known)| *known == sealed) {
@@ -82,9 +92,8 @@ impl Vault {
     /// Has services read seeds.
     pub(crate) async fn learn(&self, unread: Vec<(String, Sealed)>) -> Result<(), StorageError> {
         for (name, sealed) in unread {
-            let Some((keys, service)) = self.0.as_ref().and_then(|keys| Some((keys, keys.services.get(&name)?))) else {
-                continue;
-            };
+            let Some(keys) = self.keys() else { break };
+            let Some(service) = keys.services.get(&name) else { continue };
             let failed = |why| StorageError::Unavailable(format!("key management service {name:?}: {why}"));
             let seed = Box::pin(service.open(&sealed)).await;
             keys.is_failing.store(seed.is_err(), Ordering::Relaxed);
@@ -95,13 +104,13 @@ impl Vault {
 
     /// Whether [`Vault::learn`] has failed, and no service has answered since.
     pub(crate) fn is_failing(&self) -> bool {
-        self.0.as_ref().is_some_and(|keys| keys.is_failing.load(Ordering::Relaxed))
+        self.keys().is_some_and(|keys| keys.is_failing.load(Ordering::Relaxed))
     }
 
     /// A value as it is to lie under a key.
     pub(crate) fn seal(&self, key: &str, value: &Bytes) -> Bytes {
         let value = packing::pack(key, value);
-        match &self.0 {
+        match self.keys() {
             None => value,
             Some(keys) => keys.encryption.seal(key, &value, rand::random()),
         }
@@ -110,7 +119,7 @@ impl Vault {
     /// An object that was found.
     pub(crate) fn open(&self, key: &[u8], value: Bytes, revision: i64) -> Result<Stored, StorageError> {
         let key = String::from_utf8_lossy(key).into_owned();
-        let opened = match &self.0 {
+        let opened = match self.keys() {
             Some(keys) => keys.encryption.open(&key, value).map(|opened| (opened.bytes, opened.is_stale)),
             None if is_sealed(&value) => {
                 Err("it is encrypted: start the server with the --encryption-provider-config that wrote it".to_owned())
@@ -125,6 +134,25 @@ impl Vault {
 }
 
 impl Keys {
+    /// What a file has said, with a first seed of each of its services.
+    async fn of(file: &Path, said: Value, earlier: Option<&Self>) -> Result<Self, ConfigError> {
+        let refuse = |why: String| ConfigError::of_file(SETTING, file, why);
+        let mut encryption = Encryption::parse(&said).map_err(refuse)?;
+        if let Some(earlier) = earlier {
+            encryption.succeed(&earlier.encryption);
+        }
+        let mut services = HashMap::new();
+        for (name, endpoint, timeout) in encryption.endpoints() {
+            let service = Kms::new(endpoint, timeout).map_err(|why| refuse(format!("kms {name:?}: {why}")))?;
+            services.insert(name.to_owned(), service);
+        }
+        let keys = Self { said, encryption, services, is_failing: AtomicBool::new(false) };
+        for (name, service) in &keys.services {
+            keys.renew(name, service).await.map_err(|why| refuse(format!("kms {name:?}: {why}")))?;
+        }
+        Ok(keys)
+    }
+
     /// Makes a new seed if the one in use isn't sealed by the service's present key.
     async fn renew(&self, name: &str, service: &Kms) -> Result<(), String> {
         let key = service.key().await?;

@@ -123,7 +123,6 @@ const FIXED: &[(&str, &[&str], &str)] = &[
     ("enable-garbage-collector", &["true"], "deletions always heed their policy"),
     ("enable-logs-handler", &["false"], "the machine's logs aren't served"),
     ("enable-priority-and-fairness", &["true"], "flow schemas always count"),
-    ("encryption-provider-config-automatic-reload", &["false"], "that file is read at the start"),
     ("endpoint-reconciler-type", &["lease"], "servers say by leases that they live"),
     ("etcd-prefix", &["/registry"], "all keys begin with /registry"),
     ("goaway-chance", &["0"], "no client is sent away by chance"),

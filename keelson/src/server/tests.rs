@@ -47,6 +47,10 @@ fn what_is_said_counts_beside_those_defaults() {
     assert_eq!(of("--default-unreachable-toleration-seconds=7").tolerated_seconds, [300, 7]);
     // As Ansible spells them.
     assert!(of("--allow-privileged=True --service-account-lookup=True --profiling=False").allows_privileged);
+    assert_eq!(
+        ["", "--encryption-provider-config-automatic-reload"].map(|it| of(it).follows_encryption),
+        [false, true]
+    );
     assert_eq!(of("--event-ttl=1s --event-ttl=2s").event_ttl, 2);
 }
 

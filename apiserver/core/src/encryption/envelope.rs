@@ -5,6 +5,7 @@
 //! Source: apiserver `pkg/storage/value/encrypt/envelope/kmsv2`; KEP-3299.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,7 +65,7 @@ pub(super) struct Envelopes {
     pub(super) endpoint: String,
     /// How long it may take.
     pub(super) timeout: Duration,
-    seeds: RwLock<Seeds>,
+    seeds: Arc<RwLock<Seeds>>,
 }
 
 impl std::fmt::Debug for Envelopes {
@@ -82,7 +83,14 @@ fn key(seed: &Seed, info: &[u8]) -> Option<LessSafeKey> {
 
 impl Envelopes {
     pub(super) fn new(name: &str, endpoint: &str, timeout: Duration) -> Self {
-        Self { name: name.to_owned(), endpoint: endpoint.to_owned(), timeout, seeds: RwLock::default() }
+        Self { name: name.to_owned(), endpoint: endpoint.to_owned(), timeout, seeds: Arc::default() }
+    }
+
+    /// Has one memory of seeds with the same service as another configuration names it.
+    pub(super) fn share_seeds<'a>(&mut self, mut others: impl Iterator<Item = &'a Self>) {
+        if let Some(same) = others.find(|other| other.name == self.name && other.endpoint == self.endpoint) {
+            self.seeds = same.seeds.clone();
+        }
     }
 
     fn read(&self, stored: &[u8]) -> Option<Envelope> {

@@ -202,6 +202,7 @@ impl Cluster {
             cache_bytes_max: 64 << 20,
             definitions_bytes_max: 128 << 20,
             encryption: None,
+            follows_encryption: false,
             flags: Default::default(),
             audit: None,
         };

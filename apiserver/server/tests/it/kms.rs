@@ -17,9 +17,9 @@ use prost::Message as _;
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::judges::within;
+use crate::judges::{until, within};
 use crate::outages::Watch;
-use crate::settings::stored;
+use crate::settings::{ENCRYPTION, encrypt_by, rewritten, stored, with_a_secret};
 use crate::wire::{MAPS, call, post};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -198,6 +198,20 @@ fn a_service_is_asked_for_a_seed_and_not_for_each_secret() {
     key.store(7, Ordering::Relaxed);
     within(Duration::from_secs(120), || if rewritten() == before { Err("it isn't written anew") } else { Ok(()) });
     assert!(stored(&first, "/registry/core/secrets/default/a").contains("\u{12}\u{2}k7"));
+}
+
+#[test]
+fn a_service_takes_over_from_a_key_of_the_file_once_it_answers() {
+    let cluster = with_a_secret(true);
+    let socket = cluster.dir.path().join("kms.sock");
+    let plugin = plugin(&socket);
+    plugin.is_away.store(true, Ordering::Relaxed);
+    let first = format!("- kms: {{apiVersion: v2, name: plugin, endpoint: 'unix://{}'}}\n  - aesgcm", socket.display());
+    encrypt_by(&cluster, &ENCRYPTION.replace("- aesgcm", &first));
+    until("it isn't asked again", || plugin.missed.load(Ordering::Relaxed) > 1);
+    assert_eq!(rewritten(&cluster), "k8s:enc:aesgcm:v1:first");
+    plugin.is_away.store(false, Ordering::Relaxed);
+    until("it doesn't take over", || rewritten(&cluster) == "k8s:enc:kms:v2:plugin");
 }
 
 #[test]

@@ -11,11 +11,12 @@ use serde_json::{Value, json};
 use crate::access::Caller;
 use crate::cluster::Cluster;
 use crate::judges::until;
+use crate::outages::Watch;
 use crate::wire::{call, post};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-const ENCRYPTION: &str = "
+pub(crate) const ENCRYPTION: &str = "
 kind: EncryptionConfiguration
 apiVersion: apiserver.config.k8s.io/v1
 resources:
@@ -59,22 +60,54 @@ fn secrets_lie_encrypted_and_are_served_as_they_are() {
     }
 }
 
+/// Puts a file in the place of the one that says what is encrypted.
+pub(crate) fn encrypt_by(cluster: &Cluster, file: &str) {
+    let [next, now] = ["next", "encryption"].map(|name| cluster.dir.path().join(name));
+    std::fs::write(&next, file).and_then(|()| std::fs::rename(next, now)).expect("replaced");
+}
+
+/// Writes the Secret `s` as it is; how what lies in the store then begins.
+pub(crate) fn rewritten(cluster: &Cluster) -> String {
+    let merge = [("content-type", "application/merge-patch+json")];
+    let (code, secret) = call(cluster, Method::PATCH, &format!("{SECRETS}/s"), &merge, b"{}");
+    assert_eq!((code, &secret["data"]["password"]), (StatusCode::OK, &json!("aHVudGVyMg==")), "{secret}");
+    Vec::from_iter(stored(cluster, "/registry/core/secrets/default/s").split(':').take(5)).join(":")
+}
+
+fn with_a_second_key() -> String {
+    ENCRYPTION.replace("keys: [", "keys: [{name: second, secret: ZmVkY2JhOTg3NjU0MzIxMGZlZGNiYTk4NzY1NDMyMTA=}, ")
+}
+
+/// One that has the Secret `s` under the key `first`.
+pub(crate) fn with_a_secret(follows_encryption: bool) -> Cluster {
+    let cluster = Cluster::told(&[("encryption", ENCRYPTION)], |config, place| {
+        (config.encryption, config.follows_encryption) = (Some(place("encryption")), follows_encryption);
+    });
+    post(&cluster, SECRETS, &json!({"metadata": {"name": "s"}, "data": {"password": "aHVudGVyMg=="}}));
+    cluster
+}
+
 #[test]
 fn a_secret_that_is_written_as_it_is_lies_under_the_new_key() {
-    let mut cluster =
-        Cluster::told(&[("encryption", ENCRYPTION)], |config, place| config.encryption = Some(place("encryption")));
-    let (_, made) = post(&cluster, SECRETS, &json!({"metadata": {"name": "s"}, "data": {"password": "aHVudGVyMg=="}}));
-    let key =
-        |cluster: &Cluster| stored(cluster, "/registry/core/secrets/default/s").split(':').nth(4).map(str::to_owned);
-    let second = "keys: [{name: second, secret: ZmVkY2JhOTg3NjU0MzIxMGZlZGNiYTk4NzY1NDMyMTA=}, ";
-    std::fs::write(cluster.dir.path().join("encryption"), ENCRYPTION.replace("keys: [", second)).expect("written");
+    let mut cluster = with_a_secret(false);
+    let read = |cluster: &Cluster| call(cluster, Method::GET, &format!("{SECRETS}/s"), &[], b"").1;
+    let made = read(&cluster);
+    encrypt_by(&cluster, &with_a_second_key());
     cluster.restart();
-    let path = format!("{SECRETS}/s");
-    assert_eq!(call(&cluster, Method::GET, &path, &[], b"").1, made);
-    assert_eq!(key(&cluster).as_deref(), Some("first"));
-    let (_, again) =
-        call(&cluster, Method::PUT, &path, &[("content-type", "application/json")], made.to_string().as_bytes());
-    assert_eq!((key(&cluster).as_deref(), &again["data"]), (Some("second"), &made["data"]));
+    assert_eq!(read(&cluster), made);
+    assert!(stored(&cluster, "/registry/core/secrets/default/s").starts_with("k8s:enc:aesgcm:v1:first:"));
+    assert_eq!(rewritten(&cluster), "k8s:enc:aesgcm:v1:second");
+}
+
+#[test]
+fn keys_are_changed_under_a_watch_that_goes_on() {
+    let cluster = with_a_secret(true);
+    cluster.trust_alice();
+    let mut watch = Watch::open(&cluster, &format!("{SECRETS}?watch=true"));
+    assert_eq!(watch.next(), "s");
+    encrypt_by(&cluster, &with_a_second_key());
+    until("the new key doesn't write", || rewritten(&cluster) == "k8s:enc:aesgcm:v1:second");
+    assert_eq!(watch.event()["type"], "MODIFIED");
 }
 
 #[test]
