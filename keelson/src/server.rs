@@ -21,7 +21,7 @@ use std::time::Duration;
 use admission::AdmissionArgs;
 use anyhow::{Context, Result, anyhow, ensure};
 use apiserver_server::{
-    Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, RuntimeConfig, StoreConfig, StoreTls,
+    Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, Prefix, RuntimeConfig, StoreConfig, StoreTls,
 };
 use audit::AuditArgs;
 use authentication::AuthenticationArgs;
@@ -56,6 +56,9 @@ pub(crate) struct ServerArgs {
     /// Key of the client certificate for the store
     #[arg(long, visible_alias = "etcd-keyfile", requires = "store_cert_file")]
     store_key_file: Option<PathBuf>,
+    /// What all keys begin with, so that several clusters can share a store
+    #[arg(long, visible_alias = "etcd-prefix", value_name = "PATH", default_value_t)]
+    store_prefix: Prefix,
     /// CA of client certificates, and the one by which the controllers tell pods to know the API
     #[arg(long)]
     client_ca_file: Option<PathBuf>,
@@ -265,6 +268,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
         proxy_client: args.proxy_client_cert_file.clone().zip(args.proxy_client_key_file.clone()),
         dials_endpoints: args.enable_aggregator_routing,
         store,
+        prefix: args.store_prefix.clone(),
         scheduler: None,
         service_networks: args.service_cluster_ip_range.clone(),
         node_ports: args.service_node_port_range,

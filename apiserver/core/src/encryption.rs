@@ -131,27 +131,27 @@ impl Encryption {
         self.services().find_map(|service| Some((service.name.as_str(), service.unread(stored)?)))
     }
 
-    /// A value as it is to lie under a key of the store.
+    /// A key's value as it is to lie at a [place](crate::prefix) of the store.
     ///
     /// # Panics
     /// If a service's first seed wasn't taken: nothing is written before that.
     #[must_use]
-    pub fn seal(&self, key: &str, value: &Bytes, unique: Unique) -> Bytes {
+    pub fn seal(&self, key: &str, place: &str, value: &Bytes, unique: Unique) -> Bytes {
         let sealed = match self.providers(key).first() {
             None | Some(Provider::Identity) => return value.clone(),
-            Some(Provider::Own(keys)) => keys.first().and_then(|own| own.seal(key, value, &unique)),
-            Some(Provider::Kms(envelopes)) => envelopes.seal(key, value, &unique),
+            Some(Provider::Own(keys)) => keys.first().and_then(|own| own.seal(place, value, &unique)),
+            Some(Provider::Kms(envelopes)) => envelopes.seal(place, value, &unique),
         };
         // Else it fails for values beyond 64 GiB alone, which no store takes.
         assert!(sealed.is_some(), "a value of {} bytes can't be sealed", value.len());
         sealed.unwrap_or_default()
     }
 
-    /// What lies under a key of the store.
+    /// What lies at a place of the store, as the value of a key.
     ///
     /// # Errors
     /// If no key opens it.
-    pub fn open(&self, key: &str, stored: Bytes) -> Result<Opened, String> {
+    pub fn open(&self, key: &str, place: &str, stored: Bytes) -> Result<Opened, String> {
         let providers = self.providers(key);
         if !is_sealed(&stored) {
             let is_stale = matches!(providers.first(), Some(Provider::Own(_) | Provider::Kms(_)));
@@ -161,9 +161,9 @@ impl Encryption {
             let (bytes, is_older) = match provider {
                 Provider::Identity => None,
                 Provider::Own(keys) => {
-                    keys.iter().enumerate().find_map(|(number, own)| Some((own.open(key, &stored)?, number > 0)))
+                    keys.iter().enumerate().find_map(|(number, own)| Some((own.open(place, &stored)?, number > 0)))
                 }
-                Provider::Kms(envelopes) => envelopes.open(key, &stored),
+                Provider::Kms(envelopes) => envelopes.open(place, &stored),
             }?;
             Some(Opened { bytes, is_stale: is_older || at > 0 })
         });
@@ -179,6 +179,7 @@ mod tests {
     use serde_json::json;
 
     const SECRET: &str = "/registry/core/secrets/default/s";
+    const PLACE: &str = "/cluster/core/secrets/default/s";
 
     fn with(keys: &[(&str, u8)]) -> Encryption {
         let keys: Vec<Value> =
@@ -192,20 +193,20 @@ mod tests {
     #[test]
     fn a_sealed_value_is_read_in_its_place_alone() {
         let (old, value) = (with(&[("a", 1)]), Bytes::from_static(b"{\"kind\":\"Secret\"}"));
-        let sealed = old.seal(SECRET, &value, [7; 44]);
+        let sealed = old.seal(SECRET, PLACE, &value, [7; 44]);
         assert!(sealed.starts_with(b"k8s:enc:aesgcm:v1:a:") && !sealed.windows(6).any(|part| part == b"Secret"));
-        assert_eq!(old.open(SECRET, sealed.clone()), Ok(Opened { bytes: value.clone(), is_stale: false }));
-        assert!(old.open("/registry/core/secrets/default/t", sealed.clone()).is_err());
+        assert_eq!(old.open(SECRET, PLACE, sealed.clone()), Ok(Opened { bytes: value.clone(), is_stale: false }));
+        assert!(old.open(SECRET, "/another/core/secrets/default/s", sealed.clone()).is_err());
         let mut changed = sealed.to_vec();
         *changed.last_mut().expect("bytes") ^= 1;
-        assert!(old.open(SECRET, changed.into()).is_err());
-        assert!(old.open(SECRET, Bytes::from_static(b"k8s:enc:aesgcm:v1:a:short")).is_err());
+        assert!(old.open(SECRET, PLACE, changed.into()).is_err());
+        assert!(old.open(SECRET, PLACE, Bytes::from_static(b"k8s:enc:aesgcm:v1:a:short")).is_err());
         // A new key writes, the old one still reads.
         let new = with(&[("b", 2), ("a", 1)]);
-        assert_eq!(new.open(SECRET, sealed.clone()), Ok(Opened { bytes: value.clone(), is_stale: true }));
-        assert!(new.seal(SECRET, &value, [8; 44]).starts_with(b"k8s:enc:aesgcm:v1:b:"));
-        assert!(with(&[("a", 3)]).open(SECRET, sealed).is_err());
-        assert_eq!(new.open(SECRET, value.clone()), Ok(Opened { bytes: value, is_stale: true }), "from before");
+        assert_eq!(new.open(SECRET, PLACE, sealed.clone()), Ok(Opened { bytes: value.clone(), is_stale: true }));
+        assert!(new.seal(SECRET, PLACE, &value, [8; 44]).starts_with(b"k8s:enc:aesgcm:v1:b:"));
+        assert!(with(&[("a", 3)]).open(SECRET, PLACE, sealed).is_err());
+        assert_eq!(new.open(SECRET, PLACE, value.clone()), Ok(Opened { bytes: value, is_stale: true }), "from before");
     }
 
     #[test]
@@ -218,9 +219,9 @@ mod tests {
         };
         let (all, value) = (of(&["secretbox", "aescbc", "aesgcm"]), Bytes::from_static(b"{}"));
         for (cipher, is_stale) in [("secretbox", false), ("aescbc", true), ("aesgcm", true)] {
-            let sealed = of(&[cipher]).seal(SECRET, &value, [7; 44]);
+            let sealed = of(&[cipher]).seal(SECRET, PLACE, &value, [7; 44]);
             assert!(sealed.starts_with(format!("k8s:enc:{cipher}:v1:a:").as_bytes()));
-            assert_eq!(all.open(SECRET, sealed), Ok(Opened { bytes: value.clone(), is_stale }));
+            assert_eq!(all.open(SECRET, PLACE, sealed), Ok(Opened { bytes: value.clone(), is_stale }));
         }
     }
 
@@ -234,17 +235,17 @@ mod tests {
         let [writer, old, mut new, mut moved] = ["a", "a", "a", "b"].map(at);
         let seed = Sealed { encrypted: b"seed".to_vec(), ..Sealed::default() };
         writer.take("k", [1; 32], &seed, true);
-        let sealed = writer.seal(SECRET, &Bytes::from_static(b"{}"), [7; 44]);
+        let sealed = writer.seal(SECRET, PLACE, &Bytes::from_static(b"{}"), [7; 44]);
         new.succeed(&old);
         moved.succeed(&old);
         old.take("k", [1; 32], &seed, false);
-        assert_eq!([new, moved].map(|it| it.open(SECRET, sealed.clone()).is_ok()), [true, false]);
+        assert_eq!([new, moved].map(|it| it.open(SECRET, PLACE, sealed.clone()).is_ok()), [true, false]);
     }
 
     #[test]
     fn what_is_not_named_stays_as_it_is() {
         let value = Bytes::from_static(b"{}");
-        assert_eq!(with(&[("a", 1)]).seal("/registry/core/pods/default/p", &value, [7; 44]), value);
+        assert_eq!(with(&[("a", 1)]).seal("/registry/core/pods/default/p", PLACE, &value, [7; 44]), value);
         for (pattern, is_it) in
             [("secrets", true), ("*.", true), ("*.*", true), ("*.apps", false), ("secrets.apps", false)]
         {

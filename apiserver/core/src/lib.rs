@@ -36,6 +36,7 @@ pub mod ownership;
 pub mod packing;
 pub mod page;
 pub mod pod_index;
+pub mod prefix;
 pub mod render;
 pub mod request;
 pub mod review;

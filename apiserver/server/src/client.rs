@@ -110,7 +110,7 @@ async fn start_server(config: Config, leaving: CancellationToken) -> Result<Apis
         .await
         .map_err(|source| StartError::Listen { address: config.listen, source })?;
     let address = listener.local_addr().map_err(|source| StartError::Listen { address: config.listen, source })?;
-    let vault = Vault::read(config.encryption.as_deref()).await?;
+    let vault = Vault::read(config.prefix.clone(), config.encryption.as_deref()).await?;
     tokio::spawn(vault.clone().keep(ended.clone()));
     if let Some(file) = config.encryption.clone().filter(|_| config.follows_encryption) {
         tokio::spawn(vault.clone().follow(file, ended.clone()));
@@ -188,8 +188,14 @@ async fn first_revision(storage: &Storage) -> Result<i64, StartError> {
 
 /// Refuses to begin an empty cluster beside kube-apiserver's, before anything is written or compacted.
 async fn check_layout(storage: &Storage) -> Result<(), StartError> {
-    let has = async |key| storage.get(key).await.map_err(|error| StartError::Store(error.to_string()));
-    if has(OWN_NAMESPACE).await?.is_none() && has(THEIR_NAMESPACE).await?.is_some() {
+    let failed = |error: StorageError| StartError::Store(error.to_string());
+    let has = async |key| storage.holds(&storage.vault.prefix.place(key)).await.map_err(failed);
+    let has_usual = async || match storage.holds(THEIR_NAMESPACE).await {
+        // An etcd with users may tell nothing of other prefixes.
+        Err(StorageError::Other(_)) => Ok(false),
+        told => told.map_err(failed),
+    };
+    if !has(OWN_NAMESPACE).await? && (has(THEIR_NAMESPACE).await? || has_usual().await?) {
         return Err(StartError::Foreign);
     }
     Ok(())

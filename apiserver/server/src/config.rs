@@ -11,6 +11,7 @@ use api::cidr::Family;
 use api::decode::{self, Validation};
 pub use apiserver_core::admission::Plugin;
 pub use apiserver_core::authorization::configuration::{Authorizer, Webhook as AuthorizingWebhook};
+pub use apiserver_core::prefix::Prefix;
 pub use apiserver_core::runtime_config::RuntimeConfig;
 use bytes::Bytes;
 use kube::config::Kubeconfig;
@@ -60,6 +61,8 @@ pub struct Config {
     pub dials_endpoints: bool,
     /// The etcd v3 store.
     pub store: StoreConfig,
+    /// What all its keys begin with there.
+    pub prefix: Prefix,
     /// Where questions for the scheduler go, if it and the controllers run in this process too.
     pub scheduler: Option<tokio::sync::mpsc::Sender<crate::Asked>>,
     /// The ranges that cluster IPs are taken from: one, or one of each family. The first is that of Services that don't ask.

@@ -43,7 +43,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How long it may be behind without moving. Others may write to the store too, outside [`ROOT`]; a server does so more often than this.
 const STILL_MAX: Duration = Duration::from_secs(12);
-/// Prefix of everything the apiserver stores.
+/// What all keys begin with, [wherever they lie](apiserver_core::prefix).
 pub(crate) const ROOT: &str = "/registry/";
 /// The topic of pods.
 pub(crate) const PODS: &str = "/registry/core/pods/";
@@ -149,7 +149,7 @@ fn change(event: &etcd_client::Event, vault: &Vault) -> Result<Option<Change>, S
     };
     let now = (event.event_type() == EventType::Put).then(|| state(kv)).transpose()?;
     let before = event.prev_kv().map(state).transpose()?;
-    let key = String::from_utf8_lossy(kv.key()).into_owned();
+    let key = vault.key(kv.key());
     Ok(Some(Change { key, revision: kv.mod_revision(), now, before, ..Change::default() }))
 }
 
@@ -168,7 +168,7 @@ async fn readable(events: &[etcd_client::Event], vault: &Vault) -> Result<(Vec<C
             Err(StorageError::Compacted) => return Err(StorageError::Compacted),
             Err(error) => {
                 tracing::error!(%error, "a change can't be shown; the watches of its resource end");
-                unread.extend(event.kv().map(|kv| String::from_utf8_lossy(kv.key()).into_owned()));
+                unread.extend(event.kv().map(|kv| vault.key(kv.key())));
             }
         }
     }

@@ -78,7 +78,7 @@ pub use client::{Apiserver, StartError, start};
 pub use config::{
     AccountTokens, AuditLog, AuditWebhook, Auditing, Authentication, Authorization, Authorizer, AuthorizingWebhook,
     Cidr, Config, ConfigError, FrontProxy, KubeletClient, MemberCalls, MemberTxn, NamedCertificate, OidcProvider,
-    Plugin, Providers, RuntimeConfig, StoreConfig, StoreTls, TlsTerms, Webhook,
+    Plugin, Prefix, Providers, RuntimeConfig, StoreConfig, StoreTls, TlsTerms, Webhook,
 };
 pub use scheduler::{Asked, QUESTIONS_PATH};
 pub use transport::tls::TlsError;

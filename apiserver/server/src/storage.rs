@@ -16,6 +16,7 @@ mod in_place;
 mod keys;
 mod leases;
 mod outcome;
+mod raw;
 mod scan;
 mod transaction;
 mod watches;
@@ -260,7 +261,7 @@ impl Storage {
 
     /// How many keys `[start, end)` has.
     pub(crate) async fn count(&self, start: &str, end: &str) -> Result<i64, StorageError> {
-        let options = GetOptions::new().with_range(end.as_bytes()).with_count_only();
+        let options = GetOptions::new().with_range(self.place(end)).with_count_only();
         Ok(self.range(start, Some(options), ANSWER_BYTES_MAX).await?.count)
     }
 
@@ -283,7 +284,7 @@ impl Storage {
         revision: i64,
         bytes_max: usize,
     ) -> Result<Page, StorageError> {
-        let options = GetOptions::new().with_range(end.as_bytes()).with_limit(limit).with_revision(revision);
+        let options = GetOptions::new().with_range(self.place(end)).with_limit(limit).with_revision(revision);
         let mut page = self.range(start, Some(options), bytes_max).await?;
         if revision != 0 {
             page.revision = revision;
@@ -294,7 +295,7 @@ impl Storage {
     async fn range(&self, key: &str, options: Option<GetOptions>, bytes_max: usize) -> Result<Page, StorageError> {
         let get = |client: &Client| {
             let mut kv = client.kv_client().max_decoding_message_size(bytes_max);
-            let (key, options) = (key.to_owned(), options.clone());
+            let (key, options) = (self.place(key), options.clone());
             async move { kv.get(key, options).await }
         };
         let mut response = self.retry(get).await?;
@@ -307,10 +308,14 @@ impl Storage {
         Ok(Page { items, revision, count, more })
     }
 
+    fn place(&self, key: &str) -> String {
+        self.vault.prefix.place(key)
+    }
+
     fn stored(&self, kv: etcd_client::KeyValue) -> Result<Stored, StorageError> {
         let revision = kv.mod_revision();
-        let (key, value) = kv.into_key_value();
-        self.vault.open(&key, value.into(), revision)
+        let (place, value) = kv.into_key_value();
+        self.vault.open(&place, value.into(), revision)
     }
 
     /// Commits a change of an object; returns its new revision.

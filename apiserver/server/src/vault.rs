@@ -1,4 +1,4 @@
-//! What lies in the store, and what of it only this server can read (`apiserver_core::encryption`).
+//! Where objects lie in the store (`apiserver_core::prefix`), and what of them only this server can read (`apiserver_core::encryption`).
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use apiserver_core::encryption::{Encryption, Sealed, is_sealed};
 use apiserver_core::packing;
+use apiserver_core::prefix::Prefix;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use serde_json::Value;
@@ -35,23 +36,26 @@ struct Keys {
 
 /// Seals and opens values, if a configuration asks for it. Clones share the keys.
 #[derive(Clone, Default)]
-pub(crate) struct Vault(Option<Arc<RwLock<Arc<Keys>>>>);
+pub(crate) struct Vault {
+    pub(crate) prefix: Prefix,
+    keys: Option<Arc<RwLock<Arc<Keys>>>>,
+}
 
 impl Vault {
     /// Reads an `EncryptionConfiguration`; without a file, everything lies open.
-    pub(crate) async fn read(file: Option<&Path>) -> Result<Self, ConfigError> {
-        let Some(file) = file else { return Ok(Self::default()) };
+    pub(crate) async fn read(prefix: Prefix, file: Option<&Path>) -> Result<Self, ConfigError> {
+        let Some(file) = file else { return Ok(Self { prefix, keys: None }) };
         let keys = Keys::of(file, read_yaml(SETTING, file)?, None).await?;
-        Ok(Self(Some(Arc::new(RwLock::new(Arc::new(keys))))))
+        Ok(Self { prefix, keys: Some(Arc::new(RwLock::new(Arc::new(keys)))) })
     }
 
     fn keys(&self) -> Option<Arc<Keys>> {
-        self.0.as_ref().map(|keys| keys.read().clone())
+        self.keys.as_ref().map(|keys| keys.read().clone())
     }
 
     /// Follows the file until shutdown. A change counts once all its services have answered.
     pub(crate) async fn follow(self, file: PathBuf, shutdown: CancellationToken) {
-        let Some(keys) = &self.0 else { return };
+        let Some(keys) = &self.keys else { return };
         let take = async |said| {
             let earlier = keys.read().clone();
             if said == earlier.said {
@@ -107,20 +111,26 @@ impl Vault {
         self.keys().is_some_and(|keys| keys.is_failing.load(Ordering::Relaxed))
     }
 
-    /// A value as it is to lie under a key.
+    /// A key's value as it is to lie in the store.
     pub(crate) fn seal(&self, key: &str, value: &Bytes) -> Bytes {
         let value = packing::pack(key, value);
         match self.keys() {
             None => value,
-            Some(keys) => keys.encryption.seal(key, &value, rand::random()),
+            Some(keys) => keys.encryption.seal(key, &self.prefix.place(key), &value, rand::random()),
         }
     }
 
-    /// An object that was found.
-    pub(crate) fn open(&self, key: &[u8], value: Bytes, revision: i64) -> Result<Stored, StorageError> {
-        let key = String::from_utf8_lossy(key).into_owned();
+    /// The key that lies at a place.
+    pub(crate) fn key(&self, place: &[u8]) -> String {
+        self.prefix.key(&String::from_utf8_lossy(place))
+    }
+
+    /// An object that was found at a place.
+    pub(crate) fn open(&self, place: &[u8], value: Bytes, revision: i64) -> Result<Stored, StorageError> {
+        let place = String::from_utf8_lossy(place);
+        let key = self.prefix.key(&place);
         let opened = match self.keys() {
-            Some(keys) => keys.encryption.open(&key, value).map(|opened| (opened.bytes, opened.is_stale)),
+            Some(keys) => keys.encryption.open(&key, &place, value).map(|opened| (opened.bytes, opened.is_stale)),
             None if is_sealed(&value) => {
                 Err("it is encrypted: start the server with the --encryption-provider-config that wrote it".to_owned())
             }
@@ -128,7 +138,7 @@ impl Vault {
         };
         match opened.and_then(|(value, is_stale)| Ok((packing::unpack(value)?, is_stale))) {
             Ok((value, is_stale)) => Ok(Stored { key, value, revision, is_stale }),
-            Err(why) => Err(StorageError::Other(format!("{key} can't be read: {why}"))),
+            Err(why) => Err(StorageError::Other(format!("{place} can't be read: {why}"))),
         }
     }
 }

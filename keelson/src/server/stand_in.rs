@@ -124,7 +124,6 @@ const FIXED: &[(&str, &[&str], &str)] = &[
     ("enable-logs-handler", &["false"], "the machine's logs aren't served"),
     ("enable-priority-and-fairness", &["true"], "flow schemas always count"),
     ("endpoint-reconciler-type", &["lease"], "servers say by leases that they live"),
-    ("etcd-prefix", &["/registry"], "all keys begin with /registry"),
     ("goaway-chance", &["0"], "no client is sent away by chance"),
     ("kubelet-port", &["10250"], "a node says its port itself, or has 10250"),
     ("kubernetes-service-node-port", &["0"], "the Service kubernetes has a cluster IP alone"),

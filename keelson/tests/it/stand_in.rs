@@ -66,8 +66,8 @@ fn no_flag_of_kube_apiserver_is_unexpected_and_none_of_its_defaults_refused() {
         let is_taken = said.contains("required arguments were not provided");
         assert!(if flag.contains('=') { is_taken } else { !said.contains("unexpected argument") }, "{flag}: {said}");
     }
-    let refused = command(&cluster, "kube-apiserver --etcd-prefix /other").output().expect("keelson");
-    assert!(text(&refused).contains("--etcd-prefix=/other: the server doesn't have this: all keys begin with"));
+    let refused = command(&cluster, "kube-apiserver --goaway-chance 0.01").output().expect("keelson");
+    assert!(text(&refused).contains("--goaway-chance=0.01: the server doesn't have this: no client is sent"));
 }
 
 /// Source: controller-runtime `pkg/internal/testing/controlplane`, but for the token, where that has a certificate.

@@ -72,7 +72,7 @@ impl Storage {
     ) -> Result<Page, StorageError> {
         let Some(member) = &self.member else { return self.page([start, end], bounds, revision).await };
         let read = |limit, bytes_max| async move {
-            let asked = &RangeRequest { key: start.to_owned(), range_end: end.to_owned(), limit, revision };
+            let asked = &RangeRequest { key: self.place(start), range_end: self.place(end), limit, revision };
             let answered = self.retry(|_| async move {
                 let response = member.clone().oneshot(request(asked)).await.map_err(Status::from_error)?;
                 answer(response, bytes_max).await.map_err(EtcdError::GRpcStatus)

@@ -24,7 +24,8 @@ impl Storage {
             let room = bytes_max.saturating_sub(bytes_of(&all));
             let get = |client: &Client| {
                 let mut kv = client.kv_client().max_decoding_message_size(room);
-                let gets = keys.iter().map(|key| TxnOp::get(*key, Some(GetOptions::new().with_revision(revision))));
+                let gets =
+                    keys.iter().map(|key| TxnOp::get(self.place(key), Some(GetOptions::new().with_revision(revision))));
                 let txn = Txn::new().and_then(Vec::from_iter(gets));
                 async move { kv.txn(txn).await }
             };

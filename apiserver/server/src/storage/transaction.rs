@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use etcd_client::{Compare, CompareOp, DeleteOptions, PutOptions, Txn, TxnOp};
+use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 
 use super::{Change, SideKey, Storage, StorageError, Together, Write};
 use crate::read::prefix_end;
@@ -72,7 +72,8 @@ impl Storage {
             let found = Box::pin(self.list(folder, &end, 0, 0)).await?;
             let are_free = found.items.iter().all(|taken| !wanted.contains(&*taken.key));
             let before = if are_free { found.revision + 1 } else { 0 };
-            guards.push(Compare::mod_revision(folder, CompareOp::Less, before).with_range(end));
+            guards
+                .push(Compare::mod_revision(self.place(folder), CompareOp::Less, before).with_range(self.place(&end)));
         }
         Ok(guards)
     }
@@ -80,38 +81,41 @@ impl Storage {
 
 /// What `write` is to the store. `crowds` are the guards of its [crowded claims](Storage::survey).
 pub(super) fn transaction(write: &Write, crowds: Vec<Compare>, vault: &Vault) -> Txn {
-    let mut guards = vec![Compare::mod_revision(write.key.as_str(), CompareOp::Equal, write.expected)];
+    let place = |key: &str| vault.prefix.place(key);
+    let is_at = |key: &str, revision| Compare::mod_revision(place(key), CompareOp::Equal, revision);
+    let get = |key: &str| TxnOp::get(place(key), None);
+    let mut guards = vec![is_at(&write.key, write.expected)];
     let mut then = Vec::new();
     match &write.change {
         Change::Put { value, lease } => {
             let options = PutOptions::new().with_lease(*lease);
-            then.push(TxnOp::put(write.key.as_str(), vault.seal(&write.key, value), Some(options)));
+            then.push(TxnOp::put(place(&write.key), vault.seal(&write.key, value), Some(options)));
         }
-        Change::Delete => then.push(TxnOp::delete(write.key.as_str(), None::<DeleteOptions>)),
+        Change::Delete => then.push(TxnOp::delete(place(&write.key), None)),
     }
     let few = by_folder(&write.claim).filter(|claims| claims.len() <= GROUP_MAX).flatten();
-    guards.extend(few.map(|side| Compare::mod_revision(side.key.as_str(), CompareOp::Equal, 0)).chain(crowds));
-    let claims = write.claim.iter().map(|side| TxnOp::put(side.key.as_str(), side.owner.as_str(), None));
-    let releases = write.release.iter().map(|side| TxnOp::delete(side.key.as_str(), None));
+    guards.extend(few.map(|side| is_at(&side.key, 0)).chain(crowds));
+    let claims = write.claim.iter().map(|side| TxnOp::put(place(&side.key), side.owner.as_str(), None));
+    let releases = write.release.iter().map(|side| TxnOp::delete(place(&side.key), None));
     then.extend(nested(claims.chain(releases).collect()));
-    let mut found = vec![TxnOp::get(write.key.as_str(), None)];
+    let mut found = vec![get(&write.key)];
     if let Some(fence) = &write.fence {
         let key = fence.key();
         if let Some(known) = fence.known {
             // What `Fence::admits` says.
-            guards.push(Compare::mod_revision(key.as_str(), CompareOp::Less, known + 1));
+            guards.push(Compare::mod_revision(place(&key), CompareOp::Less, known + 1));
         }
-        found.push(TxnOp::get(key.as_str(), None));
-        then.push(TxnOp::put(key, write.key.as_str(), None));
+        found.push(get(&key));
+        then.push(TxnOp::put(place(&key), write.key.as_str(), None));
     }
     for seen in write.beside.iter().flatten() {
-        guards.push(Compare::mod_revision(seen.key.as_str(), CompareOp::Equal, seen.revision));
-        found.push(TxnOp::get(seen.key.as_str(), None));
+        guards.push(is_at(&seen.key, seen.revision));
+        found.push(get(&seen.key));
     }
     for other in &write.together {
-        guards.push(Compare::mod_revision(other.key.as_str(), CompareOp::Equal, other.expected));
-        found.push(TxnOp::get(other.key.as_str(), None));
-        then.push(TxnOp::put(other.key.as_str(), vault.seal(&other.key, &other.value), None));
+        guards.push(is_at(&other.key, other.expected));
+        found.push(get(&other.key));
+        then.push(TxnOp::put(place(&other.key), vault.seal(&other.key, &other.value), None));
     }
     Txn::new().when(guards).and_then(then).or_else(found)
 }

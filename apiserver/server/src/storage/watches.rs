@@ -16,7 +16,7 @@ impl Storage {
             async move {
                 // First: a stream that is open must be read. An etcd with users tells its version only to root.
                 let may_be_asked = maintenance.status().await.is_ok_and(|status| tells_progress(status.version()));
-                Ok((watches.watch(prefix, Some(options)).await?, may_be_asked))
+                Ok((watches.watch(self.place(prefix), Some(options)).await?, may_be_asked))
             }
         };
         self.members.ask_to_watch(watch).await

@@ -186,6 +186,7 @@ impl Cluster {
             proxy_client: None,
             dials_endpoints: false,
             store: StoreConfig::Remote { endpoints: vec![endpoint], tls: None },
+            prefix: Default::default(),
             scheduler: None,
             service_networks: vec!["10.96.0.0/16".parse().expect("a range")],
             node_ports: (30000, 32767),

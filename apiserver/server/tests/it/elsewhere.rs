@@ -51,7 +51,7 @@ fn a_patch_is_of_what_is_stored_now() {
 }
 
 /// A server to which its store is a member in its own process, and what keeps them connected.
-fn with_member(tell: impl FnOnce(&mut Config)) -> (tokio::runtime::Runtime, Cluster) {
+pub(crate) fn with_member(tell: impl FnOnce(&mut Config)) -> (tokio::runtime::Runtime, Cluster) {
     let connected = tokio::runtime::Runtime::new().expect("a runtime");
     let _here = connected.enter();
     let cluster = Cluster::told(&[], |config, _| {

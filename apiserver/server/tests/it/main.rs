@@ -31,6 +31,7 @@ mod outages;
 mod outside;
 #[path = "../../../../store/server/tests/it/ports.rs"]
 mod ports;
+mod prefixes;
 mod programs;
 mod quotas;
 mod races;

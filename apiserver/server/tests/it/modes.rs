@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apiserver_server::{Authorization, Authorizer, Providers, StartError, start};
+use apiserver_server::{Authorization, Authorizer, Config, Providers, StartError, start};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use etcd_client::{DeleteOptions, GetOptions};
@@ -121,8 +121,11 @@ fn no_empty_cluster_is_begun_beside_kube_apiservers() {
     cluster.end();
     cluster.runtime.block_on(async {
         store.delete("/registry/core/", Some(DeleteOptions::new().with_prefix())).await.expect("deleted");
-        let refusal = start(cluster.config.clone(), CancellationToken::new()).await.err();
-        assert!(matches!(refusal, Some(StartError::Foreign)), "{refusal:?}");
+        for prefix in ["/registry", "/other"] {
+            let config = Config { prefix: prefix.parse().expect("a prefix"), ..cluster.config.clone() };
+            let refusal = start(config, CancellationToken::new()).await.err();
+            assert!(matches!(refusal, Some(StartError::Foreign)), "{refusal:?}");
+        }
         let written = store.get("/registry/core/", Some(GetOptions::new().with_prefix())).await.expect("read");
         assert_eq!(written.count(), 0);
     });
