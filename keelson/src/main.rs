@@ -16,6 +16,7 @@ mod join;
 mod kubeconfig;
 mod logging;
 mod memory;
+mod migrate;
 mod pki;
 mod questions;
 mod scheduler;
@@ -76,6 +77,8 @@ enum Command {
     Store(Box<store_args::StoreArgs>),
     /// The control plane: the API, the scheduler and the controllers
     Server(Box<server::ServerArgs>),
+    /// Move a cluster from kube-apiserver to `keelson server`, within its store
+    Migrate(migrate::MigrateArgs),
     /// The scheduler alone, over any Kubernetes API
     Scheduler(scheduler::SchedulerArgs),
     /// Run the controllers alone, beside `keelson server --api-only`
@@ -326,6 +329,7 @@ async fn dispatch(command: Command) -> Result<()> {
             None => bail!("handled before the runtime was started"),
         },
         Command::Server(args) => server::run(*args, until_signal()?).await,
+        Command::Migrate(args) => migrate::run(args).await,
         Command::Scheduler(args) => scheduler::run(args, until_signal()?).await,
         Command::Controllers(args) => controllers::run(args, until_signal()?).await,
         Command::Explain { command } => explain::run(command).await,

@@ -11,6 +11,7 @@ mod authorization;
 mod gates;
 mod serving;
 pub(crate) mod stand_in;
+mod store_credentials;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -21,13 +22,14 @@ use std::time::Duration;
 use admission::AdmissionArgs;
 use anyhow::{Context, Result, anyhow, ensure};
 use apiserver_server::{
-    Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, Prefix, RuntimeConfig, StoreConfig, StoreTls,
+    Cidr, Config, KubeletClient, MemberCalls, MemberTxn, Plugin, Prefix, RuntimeConfig, StoreConfig,
 };
 use audit::AuditArgs;
 use authentication::AuthenticationArgs;
 use authorization::AuthorizationArgs;
 use clap::{ArgAction, Args, FromArgMatches as _};
 use serving::{Serving, ServingArgs};
+pub(crate) use store_credentials::StoreCredentials;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -47,15 +49,8 @@ pub(crate) struct ServerArgs {
     /// Run a member of the store in this process, with the settings of this file, which are those of etcd's; instead of --store
     #[arg(long, value_name = "FILE", conflicts_with = "store")]
     store_config_file: Option<PathBuf>,
-    /// CA of the store's certificates
-    #[arg(long, visible_alias = "etcd-cafile")]
-    store_ca_file: Option<PathBuf>,
-    /// Client certificate for the store
-    #[arg(long, visible_alias = "etcd-certfile", requires_all = ["store_key_file", "store_ca_file"])]
-    store_cert_file: Option<PathBuf>,
-    /// Key of the client certificate for the store
-    #[arg(long, visible_alias = "etcd-keyfile", requires = "store_cert_file")]
-    store_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    store_credentials: StoreCredentials,
     /// What all keys begin with, so that several clusters can share a store
     #[arg(long, visible_alias = "etcd-prefix", value_name = "PATH", default_value_t)]
     store_prefix: Prefix,
@@ -221,20 +216,6 @@ pub(crate) fn read(path: &Path) -> Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
-fn remote_store(args: &ServerArgs) -> Result<StoreConfig> {
-    let tls = match &args.store_ca_file {
-        None => None,
-        Some(ca) => {
-            let identity_pem = match (&args.store_cert_file, &args.store_key_file) {
-                (Some(cert), Some(key)) => Some((read(cert)?, read(key)?)),
-                _ => None,
-            };
-            Some(StoreTls { ca_pem: read(ca)?, identity_pem })
-        }
-    };
-    Ok(StoreConfig::Remote { endpoints: args.store.clone(), tls })
-}
-
 /// The other descriptors are for the store, webhooks, nodes and logs.
 fn connections_max(asked: u32) -> Result<usize> {
     let (files, _) = rlimit::Resource::NOFILE.get().context("asking how many files may be open")?;
@@ -293,7 +274,7 @@ fn config(args: &ServerArgs, store: StoreConfig) -> Result<Config> {
 /// Runs the control plane until `shutdown`.
 pub(crate) async fn run(args: ServerArgs, shutdown: CancellationToken) -> Result<()> {
     let Some(file) = &args.store_config_file else {
-        let store = remote_store(&args)?;
+        let store = args.store_credentials.towards(&args.store)?;
         return serve(args, store, shutdown).await;
     };
     let (settings, words) = crate::member_settings(file)?;

@@ -15,6 +15,7 @@ mod validation;
 pub mod warnings;
 mod workload;
 
+pub(crate) use claim::settle_sources;
 pub use event::is_event;
 pub(crate) use event::show_unset_times;
 pub use pod::bind;

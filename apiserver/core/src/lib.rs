@@ -29,6 +29,7 @@ pub mod legacy_token;
 pub mod lifecycle;
 pub mod links;
 pub mod meta;
+pub mod migration;
 pub mod negotiate;
 pub mod openapi;
 pub mod options;

@@ -105,6 +105,11 @@ pub(crate) fn held(resource: &Resource, object: &Value) -> Vec<SideKey> {
     keys.chain(ips.iter().filter_map(|ip| shown(meta::namespace(object), meta::name(object), ip))).collect()
 }
 
+/// The same without its IPAddresses.
+pub(crate) fn bare(resource: &Resource, object: &Value) -> impl Iterator<Item = SideKey> {
+    held(resource, object).into_iter().filter(|side| !side.key.starts_with(ADDRESSES))
+}
+
 /// Those of some keys that aren't among others.
 pub(crate) fn without(mut keys: Vec<SideKey>, others: &[SideKey]) -> Vec<SideKey> {
     keys.retain(|key| !others.iter().any(|other| other.key == key.key));

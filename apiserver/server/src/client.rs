@@ -32,12 +32,12 @@ use crate::storage::{Storage, StorageError};
 use crate::tokens::Tokens;
 use crate::vault::Vault;
 use crate::watch::Near;
-use crate::{bootstrap, compact, connections, metrics};
+use crate::{bootstrap, compact, connections, metrics, migration};
 
 /// How long the store may take to answer for the first time.
 const STORE_WAIT: Duration = Duration::from_secs(60);
 /// Where kube-apiserver, and where this server, keeps a namespace that no cluster is without.
-const THEIR_NAMESPACE: &str = "/registry/namespaces/kube-system";
+pub(crate) const THEIR_NAMESPACE: &str = "/registry/namespaces/kube-system";
 const OWN_NAMESPACE: &str = "/registry/core/namespaces/kube-system";
 
 /// Why an apiserver didn't start.
@@ -68,10 +68,13 @@ pub enum StartError {
     Store(String),
     /// The store holds another's cluster.
     #[error(
-        "the store holds a cluster of kube-apiserver's ({THEIR_NAMESPACE}), whose keys this server doesn't read: nodes would be told \
-         that they have no pods. Give it a store of its own, and apply the objects there"
+        "the store holds a cluster of kube-apiserver's, whose keys this server doesn't read: nodes would be told that they have \
+         no pods. Move it by `keelson migrate`, and name its new --etcd-prefix; or give the server a store of its own"
     )]
     Foreign,
+    /// The store holds a part of a cluster.
+    #[error("the migration to this prefix is under way, or was broken off: `keelson migrate` has to end well first")]
+    Unfinished,
     /// The store takes writes, and doesn't tell of them.
     #[error(
         "the store's watch hasn't told of this server's writes within {STORE_WAIT:?}; see that nothing between them holds streams back"
@@ -186,7 +189,7 @@ async fn first_revision(storage: &Storage) -> Result<i64, StartError> {
     }
 }
 
-/// Refuses to begin an empty cluster beside kube-apiserver's, before anything is written or compacted.
+/// Refuses to begin an empty cluster beside kube-apiserver's, or to serve a part of one, before anything is written or compacted.
 async fn check_layout(storage: &Storage) -> Result<(), StartError> {
     let failed = |error: StorageError| StartError::Store(error.to_string());
     let has = async |key| storage.holds(&storage.vault.prefix.place(key)).await.map_err(failed);
@@ -198,7 +201,8 @@ async fn check_layout(storage: &Storage) -> Result<(), StartError> {
     if !has(OWN_NAMESPACE).await? && (has(THEIR_NAMESPACE).await? || has_usual().await?) {
         return Err(StartError::Foreign);
     }
-    Ok(())
+    // Only now: a migration that has brought the namespace since has set its mark before.
+    if has(migration::UNFINISHED).await? { Err(StartError::Unfinished) } else { Ok(()) }
 }
 
 impl Apiserver {

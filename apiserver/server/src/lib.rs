@@ -47,6 +47,7 @@ mod list;
 mod managed;
 mod members;
 mod metrics;
+mod migration;
 mod oidc;
 mod outgoing;
 mod providers;
@@ -80,5 +81,6 @@ pub use config::{
     Cidr, Config, ConfigError, FrontProxy, KubeletClient, MemberCalls, MemberTxn, NamedCertificate, OidcProvider,
     Plugin, Prefix, Providers, RuntimeConfig, StoreConfig, StoreTls, TlsTerms, Webhook,
 };
+pub use migration::{Migrated, Migration, MigrationError, migrate};
 pub use scheduler::{Asked, QUESTIONS_PATH};
 pub use transport::tls::TlsError;

@@ -128,11 +128,21 @@ impl Vault {
     /// An object that was found at a place.
     pub(crate) fn open(&self, place: &[u8], value: Bytes, revision: i64) -> Result<Stored, StorageError> {
         let place = String::from_utf8_lossy(place);
-        let key = self.prefix.key(&place);
+        self.open_as(self.prefix.key(&place), &place, value, revision)
+    }
+
+    /// The same by the rule for a key, though that would lie elsewhere.
+    pub(crate) fn open_as(
+        &self,
+        key: String,
+        place: &str,
+        value: Bytes,
+        revision: i64,
+    ) -> Result<Stored, StorageError> {
         let opened = match self.keys() {
-            Some(keys) => keys.encryption.open(&key, &place, value).map(|opened| (opened.bytes, opened.is_stale)),
+            Some(keys) => keys.encryption.open(&key, place, value).map(|opened| (opened.bytes, opened.is_stale)),
             None if is_sealed(&value) => {
-                Err("it is encrypted: start the server with the --encryption-provider-config that wrote it".to_owned())
+                Err("it is encrypted: give the --encryption-provider-config that wrote it".to_owned())
             }
             None => Ok((value, false)),
         };

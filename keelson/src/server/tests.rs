@@ -10,7 +10,7 @@ fn told(name: &str, flags: &str) -> ServerArgs {
 
 fn settings(name: &str, flags: &str) -> Result<Config> {
     let args = told(name, flags);
-    config(&args, remote_store(&args)?)
+    config(&args, args.store_credentials.towards(&args.store)?)
 }
 
 #[test]

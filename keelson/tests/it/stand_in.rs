@@ -133,7 +133,8 @@ kind: ClusterConfiguration
 kubernetesVersion: v1.34.3
 controlPlaneEndpoint: '127.0.0.1:{port}'
 apiServer: {{extraArgs: [{{name: bind-address, value: 127.0.0.1}}{flags}]}}
-controllerManager: {{extraArgs: [{{name: master, value: 'https://127.0.0.1:{port}'}}, {{name: secure-port, value: '0'}}]}}"
+controllerManager: {{extraArgs: [{{name: master, value: 'https://127.0.0.1:{port}'}}, {{name: secure-port, value: '0'}},
+    {{name: leader-elect, value: 'false'}}]}}"
     )
 }
 
@@ -191,6 +192,39 @@ fn kubeadm_makes_a_cluster_that_another_machine_finds() {
     ));
     let authority = |root: &str| std::fs::read(data.join(root).join("etc/kubernetes/pki/ca.crt")).expect("a CA");
     assert_eq!(authority("second"), authority("."));
+}
+
+#[test]
+fn kubeadms_cluster_moves_from_kube_apiserver_under_its_controllers() {
+    let cluster = prepared();
+    let (link, aside) = (cluster.data().join("kube-apiserver"), cluster.data().join("aside"));
+    std::fs::rename(&link, &aside).expect("renamed");
+    let [_controllers, theirs, _store] = made_by_kubeadm(&cluster, "");
+    let pods = ["-n=kube-system", "get", "pods", "-l=k8s-app=kube-dns", "-o=jsonpath={.items[*].metadata.uid}"];
+    let (before, token) = (cluster.ok(&pods), cluster.ok(&["-n=kube-system", "create", "token", "coredns"]));
+    let of_api = of_manifest(&cluster, "kube-apiserver");
+    let migrate = |more: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_keelson"));
+        command.arg("migrate").args(of_api.split(' ').filter(|flag| flag.starts_with("--etcd-"))).args(more);
+        command.current_dir(cluster.data());
+        must(command)
+    };
+    assert!(migrate(&["--dry-run"]).contains("nothing was written"));
+
+    drop(theirs);
+    assert!(migrate(&[]).contains("start the servers with --etcd-prefix=/keelson"));
+    std::fs::rename(aside, link).expect("renamed");
+    let _ours = start(&cluster, &format!("{of_api} --etcd-prefix=/keelson"));
+    cluster.until(&["get", "--raw=/version"], |shown| shown.contains("v1.36"));
+    let review = format!("---\n{{apiVersion: authentication.k8s.io/v1, kind: TokenReview, spec: {{token: {token}}}}}");
+    let proven = cluster.feed(&["create", "-f-", "-o=jsonpath={.status.user.username}"], &review);
+    assert_eq!(proven, "system:serviceaccount:kube-system:coredns");
+
+    // The controllers have run all the while. They know their ReplicaSet and its pods again.
+    cluster.ok(&["-n=kube-system", "scale", "deployment/coredns", "--replicas=3"]);
+    let after = cluster.until(&pods, |uids| uids.split(' ').count() == 3);
+    assert!(before.split(' ').all(|uid| after.contains(uid)), "{before} in {after}");
+    assert_eq!(cluster.ok(&["-n=kube-system", "get", "replicasets", "-o=name"]).lines().count(), 1);
 }
 
 /// What the CIS benchmark, Talos and Kubespray's guide to hardening ask for beyond kubeadm's own flags.

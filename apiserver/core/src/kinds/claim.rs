@@ -15,7 +15,7 @@ const KNOWN: [(&str, &str); 2] = [("", "PersistentVolumeClaim"), ("snapshot.stor
 /// A claim says by two fields where its content comes from: one that says it by one of them says it by both, and the older
 /// one knows volumes and snapshots alone. What is changed later isn't forgotten, but refused.
 /// Source: `pkg/api/persistentvolumeclaim/util.go` DropDisabledFields, NormalizeDataSources.
-pub(super) fn settle_sources(claim: &mut Value, had_none: bool) {
+pub(crate) fn settle_sources(claim: &mut Value, had_none: bool) {
     let Some(spec) = claim.get_mut("spec").and_then(Value::as_object_mut) else { return };
     let is_known = |source: &Value| KNOWN.contains(&(meta::text(source, "/apiGroup"), meta::text(source, "/kind")));
     if had_none && !spec.contains_key("dataSourceRef") && spec.get("dataSource").is_some_and(|source| !is_known(source))

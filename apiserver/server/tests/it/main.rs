@@ -26,6 +26,7 @@ mod kms;
 mod kubectl;
 mod logs;
 mod metrics;
+mod migration;
 mod modes;
 mod outages;
 mod outside;

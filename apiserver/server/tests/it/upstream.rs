@@ -18,6 +18,7 @@ mod gnostic;
 mod grafts;
 mod histories;
 mod methods;
+mod moved;
 mod openapi;
 mod roles;
 mod server;

@@ -85,21 +85,30 @@ impl Server {
     }
 }
 
-/// kube-apiserver and its etcd; both end with it.
+/// kube-apiserver, and its etcd if it has one of its own; both end with it.
 pub(super) struct Kubernetes {
     port: u16,
-    processes: [Child; 2],
+    processes: Vec<Child>,
+}
+
+fn run(program: &Path, dir: &Path, arguments: &str) -> Child {
+    let mut command = Command::new(program);
+    command.current_dir(dir).args(arguments.split_whitespace()).stderr(Stdio::null());
+    command.spawn().unwrap_or_else(|error| panic!("{}: {error}", program.display()))
 }
 
 impl Kubernetes {
     pub(super) fn start(programs: &Path, dir: &Path, plugins_off: &[&str], flags: &str) -> Self {
-        let start = |name: &str, arguments: String| {
-            let mut command = Command::new(programs.join(name));
-            command.current_dir(dir).args(arguments.split_whitespace()).stderr(Stdio::null()).spawn().expect(name)
-        };
         let [store, peer] = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
-        let (port, off, gates) = (free_port(), plugins_off.join(","), GATES.replace(' ', "=true,"));
         let etcd = format!("--listen-client-urls={store} --advertise-client-urls={store} --listen-peer-urls={peer}");
+        let etcd = run(&programs.join("etcd"), dir, &etcd);
+        let mut both = Self::over(&store, programs, dir, plugins_off, flags);
+        both.processes.push(etcd);
+        both
+    }
+
+    pub(super) fn over(store: &str, programs: &Path, dir: &Path, plugins_off: &[&str], flags: &str) -> Self {
+        let (port, off, gates) = (free_port(), plugins_off.join(","), GATES.replace(' ', "=true,"));
         let modes = if flags.contains("--authorization-config") { "" } else { "--authorization-mode=Node,RBAC" };
         let apiserver = format!(
             "--etcd-servers={store} --bind-address=127.0.0.1 --advertise-address=192.0.2.1 --secure-port={port}
@@ -109,7 +118,7 @@ impl Kubernetes {
             --service-cluster-ip-range=10.96.0.0/16 --allow-privileged --feature-gates={gates}=true
             --runtime-config=api/all=true --enable-admission-plugins=NodeRestriction --disable-admission-plugins={off} {flags}"
         );
-        Self { port, processes: [start("etcd", etcd), start("kube-apiserver", apiserver)] }
+        Self { port, processes: vec![run(&programs.join("kube-apiserver"), dir, &apiserver)] }
     }
 
     /// Waits until it is ready.
