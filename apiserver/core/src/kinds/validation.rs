@@ -46,7 +46,7 @@ mod volume;
 mod webhook;
 mod workload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use api::names;
 use api::resources::Resource;
@@ -121,16 +121,16 @@ pub(crate) fn changed(resource: &Resource, part: Part, old: &Value, new: &Value)
         Part::Finalize => node::finalizers_by_index(new, &mut causes),
         Part::Main if is_only_let_go(old, new) => {}
         Part::Main => {
-            content(resource, new, &mut causes);
+            news_of_content(resource, old, new, &mut causes);
             update(resource, old, new, &mut causes);
         }
         Part::EphemeralContainers => {
             running::ephemeral(old, new, &mut causes);
-            content(resource, new, &mut causes);
+            news_of_content(resource, old, new, &mut causes);
         }
         Part::Resize => {
             running::resize(old, new, &mut causes);
-            content(resource, new, &mut causes);
+            news_of_content(resource, old, new, &mut causes);
         }
     }
     causes.finish(resource, new)
@@ -148,7 +148,21 @@ pub fn check_times(resource: &Resource, old: &Value, new: &Value, now: i64) -> R
     causes.finish(resource, new)
 }
 
-/// Whether it has lost a finalizer, and is else as it was. What was stored under laxer rules must be able to go.
+/// Faults of a new version but those that the stored one has, word for word: it came in under laxer rules, and a pod couldn't even
+/// be mended. Kubernetes says that rule by rule. Source: `GetValidationOptionsFromPodSpecAndMeta`, KEP-4858, KEP-5073.
+fn news_of_content(resource: &Resource, old: &Value, new: &Value, causes: &mut Causes) {
+    content(resource, new, causes);
+    // One fault of a schema may keep others from being looked for.
+    if causes.is_empty() || resource.group == super::DEFINITIONS && old["spec"] != new["spec"] {
+        return;
+    }
+    let mut stored = Causes::of(resource);
+    content(resource, old, &mut stored);
+    let stored: HashSet<String> = stored.into_found().iter().map(ToString::to_string).collect();
+    causes.excuse_those(|cause| stored.contains(&cause.to_string()));
+}
+
+/// Whether it has lost a finalizer, and is else as it was. It must be able to go, however many faults it has.
 fn is_only_let_go(old: &Value, new: &Value) -> bool {
     let content = |object: &Value| {
         let mut content = object.clone();

@@ -190,6 +190,10 @@ impl Causes {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.found.is_empty()
+    }
+
     /// Whether no more is noted, so that a long message needn't be made.
     pub(super) fn is_full(&self) -> bool {
         self.bytes > CAUSES_BYTES_MAX

@@ -319,17 +319,39 @@ fn what_was_observed_is_written_though_the_rest_would_be_refused() {
 }
 
 #[test]
-fn what_was_stored_under_laxer_rules_can_be_let_go_and_not_changed() {
-    let (resource, mut old) =
-        (resource("PersistentVolume"), json!({"metadata": {"name": "x", "finalizers": ["a.io/a"]}}));
-    old["spec"] = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1"}, "cinder": {"volumeID": "v"}});
-    prepare_create(resource, "", &moment(), &mut old).expect("a volume");
-    old["spec"]["cinder"]["secretRef"] = json!({"name": "s"});
+fn a_fault_that_was_stored_under_laxer_rules_may_stay_and_no_other_come() {
+    let (pods, mut old) = (resource("Pod"), pod(json!({"metadata": {"name": "p"}})));
+    prepare_create(pods, "n", &moment(), &mut old).expect("a pod");
+    old["spec"]["hostAliases"] = json!([{"ip": "010.0.0.1", "hostnames": ["a"]}]);
+    let change = |part, change: Value| causes(prepare_update(pods, part, &old, &mut merged(old.clone(), &change)));
+    let debugged = |image| json!({"spec": {"ephemeralContainers": [{"name": "e", "image": image}]}});
+    assert_eq!(change(Part::Main, json!({"metadata": {"labels": {"a": "b"}}})), "fine");
+    assert_eq!(change(Part::EphemeralContainers, debugged("i")), "fine");
+    assert_eq!(
+        change(Part::EphemeralContainers, debugged("")),
+        "spec.ephemeralContainers[0].image: Required value (Required)\n"
+    );
+
+    let policies = resource("NetworkPolicy");
+    let policy =
+        |cidr| json!({"metadata": {"name": "p"}, "spec": {"ingress": [{"from": [{"ipBlock": {"cidr": cidr}}]}]}});
+    let become_one_of = |cidr| causes(prepare_update(policies, Part::Main, &policy("10.0.0.1/24"), &mut policy(cidr)));
+    assert_eq!(become_one_of("10.0.0.1/24"), "fine");
+    assert!(become_one_of("10.0.0.2/24").starts_with("spec.ingress[0].from[0].ipBlock.cidr"));
+}
+
+#[test]
+fn what_has_too_many_faults_to_compare_them_can_only_be_let_go() {
+    let data: Value = (0..10_000).map(|number| (format!("no key {number}"), "")).collect();
+    let old = json!({"metadata": {"name": "m", "finalizers": ["a.io/a"]}, "data": data});
     let change = |metadata: Value| {
-        causes(prepare_update(resource, Part::Main, &old, &mut merged(old.clone(), &json!({"metadata": metadata}))))
+        let mut new = merged(old.clone(), &json!({"metadata": metadata}));
+        prepare_update(resource("ConfigMap"), Part::Main, &old, &mut new).is_ok()
     };
-    assert_eq!(change(json!({"finalizers": null})), "fine");
-    assert!(change(json!({"finalizers": null, "labels": {"a": "b"}})).starts_with("spec.cinder.secretRef.namespace"));
+    assert_eq!(
+        [json!({"finalizers": null}), json!({"finalizers": null, "labels": {"a": "b"}})].map(change),
+        [true, false]
+    );
 }
 
 #[test]
