@@ -37,13 +37,11 @@ pub(crate) fn all() -> Result<()> {
     cargo("formatting", &["fmt", "--all", "--check"])?;
     println!("== tidy");
     tidy::check(&root())?;
-    let left_out: &[&str] = if install::conda().is_some() {
+    if install::conda().is_some() {
         install::kubernetes(&cache_dir())?;
-        &[]
     } else {
-        println!("== left out: Kubernetes' own controllers over the API, which take micromamba or conda to fetch");
-        &["--skip", "upstream::kubernetes_own"]
-    };
+        println!("== left out: all that runs Kubernetes' own programs, which take micromamba or conda to fetch");
+    }
     let builds = Builds { root: root(), folders: vec![target_dir(), fuzz::target_dir(&cache_dir())] };
     println!("== {} files and folders have changed since the last run", builds.adopt()?);
     let fuzz_targets = Lane::start("fuzz-targets", 19)?;
@@ -51,16 +49,24 @@ pub(crate) fn all() -> Result<()> {
     // Already now: a run that is broken off keeps most of what it built.
     let noted = builds.note();
     println!("== built after {:.0} s", begun.elapsed().as_secs_f64());
-    let outcome = each([noted, suites.and_then(|suites| side_by_side(suites, left_out)), fuzz_targets.finish()]);
+    let outcome = each([noted, suites.and_then(side_by_side), fuzz_targets.finish()]);
     println!("== all: {:.0} s", begun.elapsed().as_secs_f64());
     each([outcome, builds.note()])
 }
 
-/// The three lanes; `left_out` are arguments for the tests of clusters.
-fn side_by_side(suites: Vec<Suite>, left_out: &[&str]) -> Result<()> {
+/// Arguments that skip the tests whose programs can't be had.
+fn left_out() -> &'static [&'static str] {
+    match install::conda() {
+        Some(_) => &[],
+        None => &["--skip=::kubernetes_own", "--skip=stand_in::kubeadm", "--skip=stand_in::no_flag"],
+    }
+}
+
+/// The three lanes.
+fn side_by_side(suites: Vec<Suite>) -> Result<()> {
     let clusters = suites.into_iter().find(Suite::runs_clusters).context("no tests of clusters were built")?;
     let lanes = [Lane::start("parts", 0)?, Lane::start("computing", 19)?];
-    each([clusters.run(left_out), units()].into_iter().chain(lanes.into_iter().map(Lane::finish)))
+    each([clusters.run(left_out()), units()].into_iter().chain(lanes.into_iter().map(Lane::finish)))
 }
 
 /// The tests that stand beside the code.
@@ -72,7 +78,7 @@ pub(crate) fn units() -> Result<()> {
 pub(crate) fn parts() -> Result<()> {
     install::ensure(install::FOR_TESTS)?;
     let suites = build_suites()?;
-    let ours = each(suites.iter().filter(|suite| !suite.runs_clusters()).map(|suite| suite.run(&[])));
+    let ours = each(suites.iter().filter(|suite| !suite.runs_clusters()).map(|suite| suite.run(left_out())));
     // The tests' build made the program; built alone it would have other features, and take minutes again.
     each([ours, rust_clients_tests(), etcds_tests(".")])
 }
