@@ -30,6 +30,11 @@ impl Mark {
     pub(crate) fn new(key: &str, revision: i64, served: &[u8]) -> Self {
         Self { key: key.into(), revision, checksum: crc32fast::hash(served) }
     }
+
+    /// What few others have too. The revision alone is that of a whole batch, in a cluster that was moved here.
+    fn short(&self) -> (i64, u32) {
+        (self.revision, self.checksum)
+    }
 }
 
 /// All that a stretch's bytes depend on besides its items.
@@ -56,8 +61,8 @@ impl Stretch {
 /// Those that were used last.
 #[derive(Debug)]
 pub(crate) struct Stretches {
-    /// By the revision of their first items. Those that share one displace each other.
-    kept: LruCache<(Setting, i64), Stretch>,
+    /// By their first items, [in short](Mark::short). Those that share that displace each other.
+    kept: LruCache<(Setting, (i64, u32)), Stretch>,
     bytes: usize,
     bytes_max: usize,
 }
@@ -74,17 +79,17 @@ impl Stretches {
 
     /// The stretch that these items begin with, and how many it has. Those without a mark are in none.
     pub(crate) fn find(&mut self, setting: Setting, items: &[Option<Mark>]) -> Option<(Zipped, usize)> {
-        let stretch = self.kept.get(&(setting, items.first()?.as_ref()?.revision))?;
+        let stretch = self.kept.get(&(setting, items.first()?.as_ref()?.short()))?;
         let count = stretch.items.len();
         let is_same = items.get(..count)?.iter().map(Option::as_ref).eq(stretch.items.iter().map(Some));
         is_same.then(|| (stretch.zipped.clone(), count))
     }
 
     pub(crate) fn keep(&mut self, setting: Setting, items: Box<[Mark]>, zipped: Zipped) {
-        let Some(revision) = items.first().map(|first| first.revision) else { return };
+        let Some(first) = items.first().map(Mark::short) else { return };
         let stretch = Stretch { items, zipped };
         self.bytes += stretch.bytes();
-        self.bytes -= self.kept.put((setting, revision), stretch).map_or(0, |displaced| displaced.bytes());
+        self.bytes -= self.kept.put((setting, first), stretch).map_or(0, |displaced| displaced.bytes());
         while self.bytes > self.bytes_max
             && let Some((_, oldest)) = self.kept.pop_lru()
         {
@@ -100,17 +105,27 @@ mod tests {
 
     use super::*;
 
+    const SETTING: Setting = Setting { form: Form { encoding: Encoding::Json, shape: Shape::Object }, is_first: true };
+
+    #[test]
+    fn stretches_of_one_revision_are_all_kept() {
+        let (mut stretches, marks) = (Stretches::new(1 << 20), ["a", "b"].map(|it| Mark::new(it, 7, it.as_bytes())));
+        for mark in marks.clone() {
+            stretches.keep(SETTING, [mark].into(), Gzip::default().zip(Rope::default()));
+        }
+        assert_eq!(marks.map(|mark| stretches.find(SETTING, &[Some(mark)]).is_some()), [true; 2]);
+    }
+
     /// Z2.
     #[test]
     fn the_stretch_that_was_used_longest_ago_makes_room() {
-        let setting = Setting { form: Form { encoding: Encoding::Json, shape: Shape::Object }, is_first: true };
         let (zipped, mark) = (Gzip::default().zip(Rope::default()), |revision| Mark::new("key", revision, b""));
         let mut stretches = Stretches::new(2 * Stretch { items: [mark(0)].into(), zipped: zipped.clone() }.bytes());
         for revision in [1, 2, 2, 1, 3] {
-            stretches.keep(setting, [mark(revision)].into(), zipped.clone());
+            stretches.keep(SETTING, [mark(revision)].into(), zipped.clone());
         }
         assert_eq!(
-            [1, 2, 3].map(|revision| stretches.find(setting, &[Some(mark(revision))]).is_some()),
+            [1, 2, 3].map(|revision| stretches.find(SETTING, &[Some(mark(revision))]).is_some()),
             [true, false, true]
         );
         assert_eq!(stretches.bytes, stretches.bytes_max);
