@@ -248,15 +248,30 @@ mod tests {
         json!([{"type": "Webhook", "name": "guard", "webhook": webhook}])
     }
 
+    fn webhook(changes: &Value) -> Webhook {
+        match of(&with_webhook(changes)).expect("authorizers").pop() {
+            Some(Authorizer::Webhook(webhook)) => webhook,
+            other => panic!("{other:?}"),
+        }
+    }
+
     #[test]
     fn answers_are_remembered_for_the_usual_times_unless_it_is_said() {
-        let seconds = |changes: Value| match &of(&with_webhook(&changes)).expect("a webhook")[..] {
-            [Authorizer::Webhook(webhook)] => webhook.remembered.map(|time| time.as_secs()),
-            other => panic!("{other:?}"),
-        };
+        let seconds = |changes: Value| webhook(&changes).remembered.map(|time| time.as_secs());
         assert_eq!(seconds(json!({"authorizedTTL": "0s"})), [300, 30]);
         assert_eq!(seconds(json!({"authorizedTTL": "1m", "cacheUnauthorizedRequests": false})), [60, 0]);
         assert_eq!(seconds(json!({"unauthorizedTTL": "1s", "cacheAuthorizedRequests": false})), [0, 1]);
+    }
+
+    #[test]
+    fn who_makes_a_condition_too_much_work_is_asked_about_all_the_same() {
+        let concerns = |expression: &str, user: String| {
+            let webhook = webhook(&json!({"matchConditions": [{"expression": expression}]}));
+            webhook.concerns(&json!({"user": user})).ok()
+        };
+        let never = "lists.range(1000).exists(i, ''.contains(request.user))";
+        assert_eq!([1, 1 << 20].map(|letters| concerns(never, "a".repeat(letters))), [Some(false), Some(true)]);
+        assert_eq!(concerns("int(request.user) > 0", "a".to_owned()), None);
     }
 
     #[test]

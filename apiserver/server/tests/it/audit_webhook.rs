@@ -1,6 +1,8 @@
 //! Events of the audit log that are sent to somebody outside.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use apiserver_core::meta;
@@ -10,19 +12,23 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::judges::until;
+use crate::judges::{until, within};
 use crate::outside;
 use crate::remote::kubeconfig;
 use crate::settings::{audit_log, noted};
-use crate::wire::{MAPS, call};
+use crate::wire::{MAPS, call, post};
 
-const POLICY: &str = "{kind: Policy, omitStages: [RequestReceived], rules: [{level: Metadata, users: [admin]}]}";
+const POLICY: &str = "{kind: Policy, omitStages: [RequestReceived], rules: [{level: Request, users: [admin]}]}";
 
 /// Of each batch the names that were asked for, with commas between.
 type Batches = Arc<Mutex<Vec<String>>>;
 
 /// One whose webhook is sent two events at a time, and answers as he is told by the batches so far.
-fn heard_by(has_log: bool, wait_max: Duration, answer: fn(&[String]) -> Value) -> (Cluster, Batches) {
+fn heard_by(
+    has_log: bool,
+    wait_max: Duration,
+    answer: impl Fn(&[String]) -> Value + Send + Sync + 'static,
+) -> (Cluster, Batches) {
     let batches = Batches::default();
     let heard = batches.clone();
     let cluster = Cluster::told(&[("policy", POLICY)], |config, place| {
@@ -81,4 +87,21 @@ fn who_never_answers_holds_up_neither_requests_nor_the_file_nor_the_end() {
     read(&cluster, &["b", "c"]);
     assert_eq!(noted(&cluster, 3).len(), 3);
     cluster.end();
+}
+
+#[test]
+fn no_more_waits_for_who_is_away_than_its_bound() {
+    let is_back = Arc::new(AtomicBool::new(false));
+    let told = is_back.clone();
+    let answer = move |_: &[String]| json!({"@code": if told.load(Ordering::Relaxed) { 200 } else { 503 }});
+    let (cluster, batches) = heard_by(false, Duration::from_millis(1), answer);
+    for number in 0..40 {
+        let map = json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "a".repeat(1 << 20)}});
+        assert_eq!(post(&cluster, &format!("{MAPS}?dryRun=All"), &map).0, 201);
+    }
+    read(&cluster, &["small"]);
+    is_back.store(true, Ordering::Relaxed);
+    within(Duration::from_secs(120), || batches.lock().join(",").ends_with("small").then_some(()).ok_or("no end"));
+    let heard = batches.lock().join(",");
+    assert_eq!(BTreeSet::from_iter(heard.split(',').filter(|name| name.starts_with('m'))).len(), 31, "{heard}");
 }
