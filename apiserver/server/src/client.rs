@@ -38,7 +38,7 @@ use crate::{bootstrap, compact, connections, metrics, migration};
 const STORE_WAIT: Duration = Duration::from_secs(60);
 /// Where kube-apiserver, and where this server, keeps a namespace that no cluster is without.
 pub(crate) const THEIR_NAMESPACE: &str = "/registry/namespaces/kube-system";
-const OWN_NAMESPACE: &str = "/registry/core/namespaces/kube-system";
+pub(crate) const OWN_NAMESPACE: &str = "/registry/core/namespaces/kube-system";
 
 /// Why an apiserver didn't start.
 #[derive(Debug, thiserror::Error)]

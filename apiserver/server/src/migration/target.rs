@@ -8,6 +8,7 @@ use etcd_client::{Compare, CompareOp, DeleteOptions, PutOptions, Txn, TxnOp};
 
 use super::MigrationError;
 use crate::app::fresh_uid;
+use crate::client::OWN_NAMESPACE;
 use crate::hub::ROOT;
 use crate::storage::{Storage, StorageError};
 
@@ -80,8 +81,11 @@ impl<'a> Target<'a> {
     /// Lets servers start, without the history of before (M4).
     pub(super) async fn finish(self) -> Result<(), MigrationError> {
         self.storage.compact(self.revision).await?;
-        let unmarked = self.guarded(vec![TxnOp::delete(self.place(UNFINISHED), None)]).await?;
-        unmarked.map(drop).ok_or_else(|| self.overtaken())
+        let (mark, namespace) = (self.place(UNFINISHED), self.place(OWN_NAMESPACE));
+        // Its guard also fails if an attempt without an answer has done it: what counts is what a server will find.
+        self.guarded(vec![TxnOp::delete(mark.as_str(), None)]).await?;
+        let is_whole = self.storage.holds(&namespace).await? && !self.storage.holds(&mark).await?;
+        if is_whole { Ok(()) } else { Err(self.overtaken()) }
     }
 
     /// Takes away what was written.

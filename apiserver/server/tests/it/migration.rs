@@ -74,11 +74,16 @@ fn left() -> Cluster {
 /// One whose last objects have reached the store, and that waits for the answer until the relay is opened.
 fn held_up(cluster: &Cluster) -> (Relay, JoinHandle<Outcome>) {
     const LAST: &str = "/keelson/core/namespaces/kube-system";
+    held_up_at(cluster, LAST, || !below(cluster, LAST).is_empty())
+}
+
+/// The same from when it sends certain bytes.
+fn held_up_at(cluster: &Cluster, bytes: &str, is_so_far: impl FnMut() -> bool) -> (Relay, JoinHandle<Outcome>) {
     let relay = Relay::start(&cluster.store);
-    relay.lose(LAST);
+    relay.lose(bytes);
     let store = StoreConfig::Remote { endpoints: vec![relay.url.clone()], tls: None };
     let moving = cluster.runtime.spawn(apiserver_server::migrate(Migration { store, ..migration(cluster) }));
-    until("it doesn't come so far", || !below(cluster, LAST).is_empty());
+    until("it doesn't come so far", is_so_far);
     (relay, moving)
 }
 
@@ -104,6 +109,16 @@ fn no_server_starts_over_a_part_and_an_answer_that_is_lost_does_no_harm() {
     assert_eq!(served_maps(&mut cluster), MAPS_COUNT);
     let again = migrate(&cluster, migration(&cluster));
     assert!(matches!(again, Err(MigrationError::Taken(_))), "{again:?}");
+}
+
+#[test]
+fn one_whose_last_answer_is_lost_has_ended_well() {
+    /// In protobuf.
+    const DELETION_OF_THE_MARK: &str = "\x1a\x14\x0a\x12/keelson/migration";
+    let cluster = left();
+    let has = |place| !below(&cluster, place).is_empty();
+    let held = held_up_at(&cluster, DELETION_OF_THE_MARK, || has("/keelson/core/") && !has("/keelson/migration"));
+    let_go(&cluster, held).expect("moved");
 }
 
 /// M3.
