@@ -109,6 +109,9 @@ impl From<StorageError> for MigrationError {
         Self::Store(match error {
             StorageError::Full(_) => format!("{error}: raise its --quota-backend-bytes, and disarm its alarm"),
             StorageError::Compacted => "somebody has compacted the revision that was read: try again".to_owned(),
+            StorageError::Unavailable(why) => {
+                format!("the store can't be reached ({why}): check its URLs and certificates, and try again")
+            }
             _ => error.to_string(),
         })
     }
