@@ -56,7 +56,7 @@ pub struct Migrated {
     pub unserved: BTreeMap<String, usize>,
 }
 
-/// Why a cluster wasn't moved. kube-apiserver can go on as if nothing had happened.
+/// Why a cluster wasn't moved. kube-apiserver can go on, unless the copy has set off the store's alarm.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrationError {
     /// The file of keys can't be used.
